@@ -4,12 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
-
-	"github.com/runnelmq/runnel/stream"
 )
 
 // campaign is all runs for one service.
@@ -78,145 +74,6 @@ func (c *campaign) showProgress(tried, planned int) {
 	if c.config.Progress != nil {
 		c.config.Progress(tried, planned)
 	}
-}
-
-// runClean makes the two clean runs.
-func (c *campaign) runClean(ctx context.Context, report *Report) (*baseline, error) {
-	c.showProgress(0, 0)
-	var results [2]*result
-	err := c.each(ctx, len(results), func(ctx context.Context, i int) (err error) {
-		results[i], err = c.executeClean(ctx)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	first := results[0]
-	if err := c.compareClean(first.output, results[1].output); err != nil {
-		return nil, err
-	}
-
-	c.noteBlindSpots(first, report)
-	if left := shortfall(first.committed, first.inputEnds); left > 0 && first.group != "" {
-		report.notef("Without a fault, the group %q leaves %d of %d input records uncommitted, so it reads them again after each restart. "+
-			"That has made the clean runs wait for %s.", first.group, left, sum(first.inputEnds), c.config.Spell(SettingPatience))
-	}
-	if first.isLeaking {
-		report.notef("The service has not returned %v after its context ended. That makes each crash slow.", returnTime)
-	}
-	return newBaseline(first, results[1]), nil
-}
-
-// noteBlindSpots notes the topics in which the comparison cannot find a lost record.
-func (c *campaign) noteBlindSpots(clean *result, report *Report) {
-	if c.config.HasCheck {
-		return
-	}
-	var empty, unjudged []string
-	for _, topic := range c.config.Outputs {
-		if clean.evidence.Written[topic] == 0 {
-			empty = append(empty, topic)
-		}
-	}
-	for _, topic := range slices.Sorted(maps.Keys(clean.evidence.Written)) {
-		if _, isReadAgain := clean.delivered[stream.TopicPartition{Topic: topic}]; !isReadAgain && !slices.Contains(c.config.Outputs, topic) {
-			unjudged = append(unjudged, topic)
-		}
-	}
-	if len(empty) > 0 {
-		report.notef("The input leads to no record in %q, so the writes there are not tested.", empty)
-	}
-	if len(unjudged) > 0 {
-		report.notef("The service also writes to %q. A record that is lost there counts only if %s has the topic.",
-			unjudged, c.config.Spell(SettingOutput))
-	}
-}
-
-// executeClean makes a clean run, and returns an error unless the service has done its work in it.
-func (c *campaign) executeClean(ctx context.Context) (*result, error) {
-	res, err := c.execute(ctx, nil, nil)
-	if err != nil {
-		return nil, err
-	}
-	if problem := c.problemOfClean(res); problem != "" {
-		return nil, res.withClues(fmt.Errorf("without any fault, %s", problem), c.config)
-	}
-	return res, nil
-}
-
-// problemOfClean returns "" if a clean run can serve as the baseline.
-func (c *campaign) problemOfClean(res *result) string {
-	config := &c.config
-	name := config.Spell
-	unread := shortfall(res.delivered, res.inputEnds)
-	switch {
-	case res.ending == endExiting && res.lastExit != nil:
-		return fmt.Sprintf("the service exits again and again: %v", res.lastExit)
-	case res.ending == endExiting:
-		return "the service exits again and again before it has committed its input"
-	case res.ending == endRestless && len(res.events) > 0:
-		return fmt.Sprintf("the service is still at work after %v, which is %d times %s.\nThe last that it has done: %v",
-			runLimit*config.Patience, runLimit, name(SettingPatience), res.events[len(res.events)-1])
-	case !res.hasConnected:
-		return fmt.Sprintf("the service has not connected to the address that it was given in %v; if it starts slowly, raise %s",
-			config.Patience, name(SettingPatience))
-	case config.Group != "" && !slices.Contains(res.groups, config.Group):
-		return fmt.Sprintf("the service has not used the group %q; its groups are %q", config.Group, res.groups)
-	case unread > 0 && !res.hasCommitted:
-		return fmt.Sprintf("the service has not fetched %d of the %d records in %q", unread, sum(res.inputEnds), config.inputTopics())
-	case res.checkErr != nil:
-		return fmt.Sprintf("%s fails: %v\nIf that is because the service does its work over %v after it commits, raise %s.",
-			name(SettingCheck), res.checkErr, config.Quiet, name(SettingQuiet))
-	case !config.HasCheck && len(res.output.records) == 0 && len(res.evidence.Written) > 0:
-		return fmt.Sprintf("the service has committed no record to %q.", config.Outputs)
-	case !config.HasCheck && len(res.output.records) == 0:
-		return fmt.Sprintf("the service has committed no record to %q.\nIf it writes over %v after it commits its input, raise %s.",
-			config.Outputs, config.Quiet, name(SettingQuiet))
-	}
-	return ""
-}
-
-// withClues adds to an error what the broker has seen of topics, and the service's log.
-func (res *result) withClues(err error, config Config) error {
-	var clues strings.Builder
-	if res.evidence.Closed != nil {
-		reason := strings.ReplaceAll(res.evidence.Closed.Error(), "wire.Options.TLS is not set", "this broker has none")
-		fmt.Fprintf(&clues, "\nA connection has failed: %s.", reason)
-	}
-	for _, topic := range slices.Sorted(maps.Keys(res.evidence.Missing)) {
-		if res.evidence.Written[topic] == 0 {
-			fmt.Fprintf(&clues, "\nIt has asked for the topic %q, which did not exist. %s creates it.", topic, config.Spell(SettingOtherTopics, topic))
-		}
-	}
-	for _, group := range slices.Sorted(maps.Keys(res.evidence.Groups)) {
-		fmt.Fprintf(&clues, "\nIts group %q reads %q.", group, res.evidence.Groups[group].Topics)
-	}
-	if written := slices.Sorted(maps.Keys(res.evidence.Written)); len(written) > 0 {
-		fmt.Fprintf(&clues, "\nIt has written to %q.", written)
-	}
-	if res.log != "" {
-		fmt.Fprintf(&clues, "\nIts last output:\n%s", res.log)
-	}
-	return fmt.Errorf("%w%s", err, clues.String())
-}
-
-// compareClean returns an error with advice if two runs without a fault have different outputs.
-func (c *campaign) compareClean(first, second multiset) error {
-	if c.config.HasCheck || second.differenceFrom(first).isEmpty() {
-		return nil
-	}
-	text := "two runs without a fault have different outputs, so a missing record would prove nothing."
-	if only := first.beyond(second); len(only) > 0 {
-		text += "\nOnly one has " + quoteFirst(only) + "."
-	}
-	if only := second.beyond(first); len(only) > 0 {
-		text += "\nOnly the other has " + quoteFirst(only) + "."
-	}
-	if parts := partsToIgnore(first, second, c.config.Ignore); parts != nil {
-		return fmt.Errorf("%s\nThey are equal with %s.", text, c.config.Spell(SettingIgnore, parts...))
-	}
-	return fmt.Errorf("%s\nJudge the runs with %s instead, for example by an id in each record. If records are late, raise %s.",
-		text, c.config.Spell(SettingCheck), c.config.Spell(SettingQuiet))
 }
 
 // errFound ends the other runs after a finding.

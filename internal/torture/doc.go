@@ -7,6 +7,7 @@
 //
 //	config.go     what a front passes in
 //	campaign.go   all runs for one service
+//	clean.go      the clean runs, and why they can fail
 //	fault.go      the kinds of faults, and how a fault finds its request
 //	plan.go       which faults are tried, and in which order
 //	run.go        one run: its engine, its instances, and its result
