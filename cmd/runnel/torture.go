@@ -105,7 +105,7 @@ func tortureCommand(a *app) *cobra.Command {
 	})
 	numberFlag(c, &f.maxRuns, "max-runs", 1, fmt.Sprintf("try at most this `number` of faults (default %d)", torture.DefaultMaxRuns))
 	numberFlag(c, &f.parallel, "parallel", 1, "the `number` of runs at a time (default 1)")
-	durationFlag(c, &config.Quiet, "quiet-time", "the `duration` without a write after which a service that has committed is done (default 3s)")
+	durationFlag(c, &config.Quiet, "quiet-time", "a service that has committed is done after this `duration` of rest (default 3s)")
 	durationFlag(c, &config.Patience, "patience", "the `duration` that a service with uncommitted input may do nothing (default 1m)")
 	flags.BoolVar(&f.isVerbose, "verbose", false, "show what the service prints")
 	f.format.addFlags(c, "the `format` of the input files: lines, csv or json")

@@ -139,8 +139,8 @@ func TestTortureWithACheck(t *testing.T) {
 
 func TestTortureWithASecondInstance(t *testing.T) {
 	kit.LongOnly(t, "waits for heartbeats")
-	stdout, stderr, status := newTortureFixture(t).run("correct",
-		append(quick, "--second-instance", "--without", "crash-before,crash-after,stall,lost-response,retriable-refusal,final-refusal,eviction")...)
+	const others = "crash-before,crash-after,stall,lost-response,retriable-refusal,final-refusal,eviction"
+	stdout, stderr, status := newTortureFixture(t).run("correct", append(quick, "--second-instance", "--without", others)...)
 	kit.Eq(t, "exit status after "+stderr, status, 0)
 	kit.Eq(t, "report", stdout, "the service has passed 8 runs, each with a fault\n")
 }

@@ -135,7 +135,9 @@ func refuseOffsets(conn Conn, req *kmsg.OffsetFetchRequest, code Code, isRefused
 		return nil, err
 	}
 	refused := func(partition int32) kmsg.OffsetFetchResponseTopicPartition {
-		return kmsg.OffsetFetchResponseTopicPartition{Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(""), ErrorCode: int16(code)}
+		return kmsg.OffsetFetchResponseTopicPartition{
+			Partition: partition, Offset: -1, LeaderEpoch: -1, Metadata: new(""), ErrorCode: int16(code),
+		}
 	}
 	resp := served.(*kmsg.OffsetFetchResponse)
 	for _, t := range resp.Topics { // before version 8

@@ -115,7 +115,8 @@ func (res *result) withClues(err error, config Config) error {
 	}
 	for _, topic := range slices.Sorted(maps.Keys(res.evidence.Missing)) {
 		if res.evidence.Written[topic] == 0 {
-			fmt.Fprintf(&clues, "\nIt has asked for the topic %q, which did not exist. %s creates it.", topic, config.Spell(SettingOtherTopics, topic))
+			fmt.Fprintf(&clues, "\nIt has asked for the topic %q, which did not exist. %s creates it.",
+				topic, config.Spell(SettingOtherTopics, topic))
 		}
 	}
 	for _, group := range slices.Sorted(maps.Keys(res.evidence.Groups)) {

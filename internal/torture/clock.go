@@ -24,8 +24,8 @@ type clock struct{ elapsed atomic.Int64 }
 
 func (c *clock) now() time.Duration { return time.Duration(c.elapsed.Load()) }
 
-// maxSlowdown bounds the effect of other programs, which may run on processors that this one cannot use anyway.
-const maxSlowdown = 10
+// maxSlowdown bounds the effect of other programs, since a test on a crowded machine has to end too.
+const maxSlowdown = 4
 
 // run advances the clock until ctx ends.
 func (c *clock) run(ctx context.Context, isVirtual bool) {

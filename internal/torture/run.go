@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -237,7 +238,8 @@ func (r *run) conclude(end ending, isLeaking bool) (*result, error) {
 	if r.config.HasCheck && end != endPassed {
 		var hasEnded bool
 		if hasEnded, checkErr = r.check(s.output, r.config.Patience); !hasEnded {
-			return nil, errors.Join(context.Cause(r.ctx), fmt.Errorf("%s has not ended in %v", r.config.Spell(SettingCheck), r.config.Patience))
+			tooSlow := fmt.Errorf("%s has not ended in %v", r.config.Spell(SettingCheck), r.config.Patience)
+			return nil, cmp.Or(context.Cause(r.ctx), tooSlow)
 		}
 	}
 

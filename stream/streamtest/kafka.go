@@ -61,8 +61,8 @@ func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	return &KafkaBroker{Addr: s.current.Load().Addr(), Dial: s.dial, Engine: eng, hooks: hooks}
 }
 
-// WithUser gives the broker of Kafka or TortureService a user, and can be repeated. Each client must then log in as one of them, by SASL PLAIN,
-// SCRAM-SHA-256 or SCRAM-SHA-512. New, Run and Torture ignore it.
+// WithUser gives the broker of Kafka or TortureService a user, and can be repeated. Each client must then log in as one of them, by
+// SASL PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. New, Run and Torture ignore it.
 func WithUser(name, password string) Option {
 	return func(c *config) {
 		if c.passwords == nil {
