@@ -10,15 +10,16 @@ import (
 // inquiry guesses the cause of a finding from the events of its run. A guess never decides whether a run fails.
 type inquiry struct {
 	*result
-	config *Config
-	fault  Fault
-	struck *event   // at which the fault has come
-	named  []*event // those that the cause refers to
+	config   *Config
+	baseline *baseline
+	fault    Fault
+	struck   *event   // at which the fault has come
+	named    []*event // those that the cause refers to
 }
 
 // newFinding describes a run that is not right.
 func newFinding(config *Config, b *baseline, fault Fault, res *result) *Finding {
-	q := &inquiry{result: res, config: config, fault: fault}
+	q := &inquiry{result: res, config: config, baseline: b, fault: fault}
 	q.struck = res.events[slices.IndexFunc(res.events, func(e *event) bool { return e.isFault })]
 	f := &Finding{Fault: fault, Log: res.log}
 	d := res.difference
@@ -86,10 +87,14 @@ func (q *inquiry) commitAround(e *event) (commit *event, isLater bool) {
 	return commit, isLater
 }
 
-// commitsOutsideTxns reports whether the service produces in transactions, but commits its offsets beside them.
+// commitsOutsideTxns reports whether the service produces in transactions, but commits its offsets beside them. It asks the clean runs,
+// since this one may have ended before its first commit.
 func (q *inquiry) commitsOutsideTxns() bool {
-	has := func(step Step) bool { return len(q.find(func(e *event) bool { return e.step == step })) > 0 }
-	return q.usesTxns() && has(stepCommit) && !has(stepTxnCommit)
+	steps := map[Step]bool{}
+	for series := range q.baseline.marks {
+		steps[series.Step] = true
+	}
+	return q.usesTxns() && steps[stepCommit] && !steps[stepTxnCommit]
 }
 
 func (q *inquiry) usesTxns() bool {
@@ -136,8 +141,8 @@ func (q *inquiry) whyLost(record stream.Record, foreign []stream.Record) string 
 			sent.code, q.divertedTo(sent), q.config.Spell(SettingWithout, q.fault.inSeries()), offsets)
 	case sent.outcome == refused:
 		return fmt.Sprintf("The broker refused the Produce request with this record (%v), but the group committed %s. The service ignores "+
-			"the error, or its client commits automatically. Check the result of each write, and do not commit past one that has failed. "+
-			"If the service gives up such records on purpose, use %s.",
+			"the error, its client commits automatically, or another worker has committed. Check the result of each write, and do not "+
+			"commit past one that has failed. If the service gives up such records on purpose, use %s.",
 			sent.code, offsets, q.config.Spell(SettingWithout, q.fault.inSeries()))
 	}
 	return fmt.Sprintf("The group committed %s while the Produce request for this record had no response. An automatic commit does not "+

@@ -156,8 +156,8 @@ func TestServiceReport(t *testing.T) {
 		`instance 1 Produce "b" in "out" instance 1 OffsetCommit offset 2 of in-0 `+
 		`instance 1 Produce "c" in "out" instance 1 OffsetCommit offset 3 of in-0 `+
 		`likely cause: The broker refused the Produce request with this record (TOPIC_AUTHORIZATION_FAILED), but the group committed `+
-		`offset 1 of in-0. The service ignores the error, or its client commits automatically. Check the result of each write, and do `+
-		`not commit past one that has failed. If the service gives up such records on purpose, use `+
+		`offset 1 of in-0. The service ignores the error, its client commits automatically, or another worker has committed. `+
+		`Check the result of each write, and do not commit past one that has failed. If the service gives up such records on purpose, use `+
 		`Without: []streamtest.Fault{"final-refusal:out"}. `+
 		`replay: RUNNEL_SERVICE_FAULT=final-refusal:Produce:out:1 go test -run '^TestServiceReport$'`)
 

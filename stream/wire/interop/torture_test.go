@@ -78,7 +78,7 @@ var torturedServices = []tortured{
 	{name: "streams/at-least-once", program: "Billing.java at_least_once"},
 	{name: "streams/exactly-once", program: "Billing.java exactly_once_v2", exactlyOnce: true},
 
-	{name: "franz-go/commits-first", run: withFranz(commitsFirst, manual), finding: loses + `The group committed offset \d of orders-0`},
+	{name: "franz-go/commits-first", run: withFranz(commitsFirst, manual), finding: loses + `.*committed offset \d of orders-0`},
 	{name: "franz-go/ignores-errors", run: withFranz(ignoresErrors, manual), finding: loses + "The broker refused the Produce request"},
 	{name: "franz-go/never-flushes", run: withFranz(neverFlushes), finding: loses + `.*committed offset 6 of orders-0`},
 	{name: "franz-go/wrong-pool", run: pool(false), finding: loses + ".*worker", isInGate: true},
@@ -92,7 +92,7 @@ var torturedServices = []tortured{
 		name: "franz-go/zombie", run: ownTransaction(sendWithoutMember, noOffsets), exactlyOnce: true,
 		finding: repeats + "An instance kept working on a partition that it had lost", isInGate: true,
 	},
-	{name: "kafka-go/read-message", run: kafkaGoService(false, kafkago.RequireAll), finding: loses + "The group committed", isInGate: true},
+	{name: "kafka-go/read-message", run: kafkaGoService(false, kafkago.RequireAll), finding: loses + `.*committed offset \d`, isInGate: true},
 	{name: "kafka-go/acks0", run: kafkaGoService(true, kafkago.RequireNone), finding: loses + "The producer uses acks=0"},
 	{name: "sarama/marks-first", run: saramaService{marksFirst: true}.run, finding: loses + `.*committed offset \d`},
 	{name: "sarama/ignores-errors", run: saramaService{ignoresErrors: true}.run, finding: loses + "The broker refused", isInGate: true},
