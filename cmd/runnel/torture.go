@@ -51,6 +51,7 @@ its standard input the committed records of --output, as 'runnel consume --json'
 several times in a run, while the service is at rest. Only its last failure counts.
 
 Input files have the formats of 'runnel produce --help', and take the same flags. Only --format json reads JSON.
+A file may have up to 64 MiB of records.
 
 Exit status: 0 if the service has passed, 1 for a finding, and 2 otherwise, also if a fault has never fired, and
 after Ctrl-C.`

@@ -251,6 +251,7 @@ func TestAtLeastOnceBesideKafkaClients(t *testing.T) {
 
 // AtLeastOnce passes a correct Kafka client across the crash of Torture.
 func TestExpectAtLeastOnceWithAKafkaClient(t *testing.T) {
+	onOneThread(t)
 	streamtest.Torture(t, kit.Rounds(20, 200), func(t *streamtest.Trial[struct{}], c stream.Client) error {
 		streamtest.Produce(t, c, "in", "a", "b")
 		member, err := kgo.NewClient(kgo.Dialer(wire.Dialer(t.Engine())), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("in"),

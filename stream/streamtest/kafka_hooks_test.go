@@ -3,6 +3,7 @@ package streamtest_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,14 @@ type kafkaFixture struct {
 	*streamtest.KafkaBroker
 }
 
+// onOneThread is for tests with a group of franz-go in virtual time; see "Timers in virtual time" in docs/dev/testing.md.
+func onOneThread(t *testing.T) {
+	before := runtime.GOMAXPROCS(1)
+	t.Cleanup(func() { runtime.GOMAXPROCS(before) })
+}
+
 func withKafka(t *testing.T, fn func(f kafkaFixture), opts ...streamtest.Option) {
+	onOneThread(t)
 	synctest.Test(t, func(t *testing.T) {
 		k := streamtest.Kafka(t, opts...)
 		streamtest.SetWaitLimit(t, time.Minute)

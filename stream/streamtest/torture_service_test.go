@@ -119,6 +119,7 @@ func trapReport(t *testing.T, s streamtest.Service, opts ...streamtest.Option) s
 // reportOn is trapReport in virtual time. The runs are one after the other, so that the first finding is always the same.
 func reportOn(t *testing.T, s streamtest.Service, opts ...streamtest.Option) (report string) {
 	t.Helper()
+	onOneThread(t)
 	synctest.Test(t, func(t *testing.T) {
 		s.Parallel = max(s.Parallel, 1)
 		report = trapReport(t, s, opts...)
