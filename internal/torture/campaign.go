@@ -140,7 +140,7 @@ func (c *campaign) try(ctx context.Context, b *baseline, fault Fault) (a attempt
 			return attempt{fault: fault, finding: finding}, err
 		}
 		if res.misfire != nil {
-			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s.",
+			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s",
 				fault.Describe(), res.misfire, c.config.Spell(SettingWithout, SecondInstanceKinds...))
 			return attempt{misfire: res.withExit(err)}, nil
 		}

@@ -144,8 +144,8 @@ func (c *campaign) compareClean(first, second multiset) error {
 		text += "\nOnly the other has " + quoteFirst(only) + "."
 	}
 	if parts := partsToIgnore(first, second, c.config.Ignore); parts != nil {
-		return fmt.Errorf("%s\nThey are equal with %s.", text, c.config.Spell(SettingIgnore, parts...))
+		return fmt.Errorf("%s\nThey are equal with %s", text, c.config.Spell(SettingIgnore, parts...))
 	}
-	return fmt.Errorf("%s\nJudge the runs with %s instead, for example by an id in each record. If records are late, raise %s.",
+	return fmt.Errorf("%s\nJudge the runs with %s instead, for example by an id in each record. If records are late, raise %s",
 		text, c.config.Spell(SettingCheck), c.config.Spell(SettingQuiet))
 }
