@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 
 	"github.com/runnelmq/runnel/internal/internals"
@@ -194,6 +195,33 @@ func TestKafkaWithTLSAndOAuth(t *testing.T) {
 		kit.Contains(f, fmt.Sprint(tls.Client(conn, &tls.Config{ServerName: "localhost"}).Handshake()), "certificate")
 		failsWith(f, "tls: bad certificate", func(t testing.TB) { streamtest.WaitRecords(t, f.Engine, "in", 1) })
 	}, streamtest.WithTLS(certificate))
+}
+
+// noBearer is a login by OAUTHBEARER that sends no token.
+type noBearer struct{}
+
+func (noBearer) Name() string                           { return "OAUTHBEARER" }
+func (noBearer) Challenge([]byte) (bool, []byte, error) { return true, nil, nil }
+
+func (m noBearer) Authenticate(context.Context, string) (sasl.Session, []byte, error) {
+	return m, []byte("n,,\x01\x01"), nil
+}
+
+func TestOAuthNeedsAToken(t *testing.T) {
+	withKafka(t, func(f kafkaFixture) {
+		kit.Contains(f, fmt.Sprint(f.client(kgo.SASL(noBearer{})).Ping(f.Context())), "no bearer token")
+	})
+}
+
+// A refusal is no clue once a later write to the topic has succeeded.
+func TestCluesForgetAnOldRefusal(t *testing.T) {
+	withKafka(t, func(f kafkaFixture) {
+		kit.Check(f, f.Engine.Admin().AlterTopic(f.Context(), "out", map[string]string{"cleanup.policy": "compact"}))
+		c := f.client()
+		kit.Eq(f, "is refused", f.produce(c, "no key") != nil, true)
+		kit.Check(f, c.ProduceSync(f.Context(), kgo.KeyStringRecord("k", "v")).FirstErr())
+		kit.Eq(f, "refusals", len(internals.Broker(f.Engine).Injection.Witness.Evidence().Refused), 0)
+	})
 }
 
 func TestOAuthIsRefusedWithUsers(t *testing.T) {

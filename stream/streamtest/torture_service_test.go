@@ -307,7 +307,8 @@ func TestNoFalseAlarm(t *testing.T) {
 		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
 			return errors.Join(copies(ctx, c, records), errors.New("done"))
 		})
-		passes(t, only(s, streamtest.FaultCrashBefore, streamtest.FaultFinalRefusal), 9)
+		s.Input, s.MaxRuns = map[string][]string{"in": strings.Fields("a b c d e f g h i j k l")}, 3
+		kit.Contains(t, reportOn(t, only(s, streamtest.FaultCrashBefore, streamtest.FaultFinalRefusal)), "has passed 3 runs")
 	})
 	t.Run("panics at an error", func(t *testing.T) {
 		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
@@ -354,6 +355,35 @@ func TestNoFalseAlarm(t *testing.T) {
 			return err
 		})
 		passes(t, only(s, streamtest.FaultFinalRefusal), 3)
+	})
+	t.Run("empties its outbox after a slow start", func(t *testing.T) {
+		var outbox streamtest.State[[]*kgo.Record]
+		s := serviceOf(nil)
+		s.Run = func(ctx context.Context, addr string) error {
+			kit.Pause(ctx, 20*time.Second)
+			c := kit.Must(kgo.NewClient(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), kgo.DefaultProduceTopic("out")))(t)
+			defer c.Close()
+			var stored []*kgo.Record
+			_ = outbox.View(ctx, func(all *[]*kgo.Record) { stored = slices.Clone(*all) })
+			for _, r := range stored {
+				_ = write(ctx, c, string(r.Value)) // only crashes are tried
+			}
+			return serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+				if err := outbox.Do(ctx, func(all *[]*kgo.Record) { *all = append(*all, records...) }); err != nil {
+					return err
+				}
+				return commitsFirst(0)(ctx, c, records)
+			}).Run(ctx, addr)
+		}
+		passes(t, only(s, streamtest.FaultCrashAfter), 9)
+	})
+	t.Run("ends its transaction late", func(t *testing.T) {
+		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+			err := errors.Join(c.BeginTransaction(), write(ctx, c, string(records[0].Value)), c.CommitRecords(ctx, records...))
+			kit.Pause(ctx, 20*time.Second)
+			return errors.Join(err, c.EndTransaction(ctx, kgo.TryCommit))
+		}, kgo.TransactionalID("tx"))
+		passes(t, only(s, streamtest.FaultRetriableRefusal), 9)
 	})
 	t.Run("backs off for long", func(t *testing.T) {
 		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
