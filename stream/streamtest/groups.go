@@ -19,22 +19,35 @@ import (
 // the running loop body. Listeners get Revoked and Assigned, automatic commits are made, and reading resumes at the
 // committed offsets. Rebalance waits until the group has a member, but not for the rebalance, so a handler may call it.
 //
-// A Kafka client learns of the rebalance at its next heartbeat, with either group protocol. Kafka Streams keeps its tasks.
+// A Kafka client learns of the rebalance at its next heartbeat, with either group protocol. Kafka Streams keeps its tasks. In a group that
+// also has members of package stream, only those give up their partitions.
 func Rebalance(t testing.TB, eng *stream.Engine, group string) {
 	t.Helper()
 	b := internals.Broker(eng)
-	withMembers(t, eng, group, func() int { return b.Injection.Clients.Rebalance(group) + b.Groups().RevokeAll(group) })
+	withMembers(t, eng, group, func() int {
+		if own := b.Injection.Clients.Rebalance(group); own > 0 {
+			return own
+		}
+		return b.Groups().RevokeAll(group)
+	})
 }
 
 // Evict removes members from a group at once, as if they had exceeded MaxPollInterval. Their commits fail with
 // ErrUnknownMember, their listeners get Lost, and their next poll returns a PollTimeoutError. The poll after that joins
 // again. The ids are those of Consumer.Group. Without ids, Evict waits until the group has a member, and removes all.
 //
-// A Kafka client gets UNKNOWN_MEMBER_ID at its next heartbeat or commit, with either group protocol. Admin.Groups has its id.
+// A Kafka client gets UNKNOWN_MEMBER_ID at its next heartbeat or commit, with either group protocol. Admin.Groups has its id. In a group
+// that also has members of package stream, a Kafka client is removed only by its id.
 func Evict(t testing.TB, eng *stream.Engine, group string, memberIDs ...string) {
 	t.Helper()
 	b := internals.Broker(eng)
-	evict := func() int { return b.Injection.Clients.Evict(group, memberIDs) + b.Groups().Evict(group, memberIDs) }
+	evict := func() int {
+		own := b.Injection.Clients.Evict(group, memberIDs)
+		if own > 0 && len(memberIDs) == 0 {
+			return own
+		}
+		return own + b.Groups().Evict(group, memberIDs)
+	}
 	if len(memberIDs) == 0 {
 		withMembers(t, eng, group, evict)
 	} else if n := evict(); n < len(memberIDs) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -260,4 +261,32 @@ func TestRebalanceAndEvictKafkaClients(t *testing.T) {
 			})
 		})
 	}
+}
+
+// In a mixed group, Rebalance and Evict leave the Kafka client alone, so that a test can watch it take over from the other member.
+func TestMixedGroupKeepsItsKafkaClient(t *testing.T) {
+	withKafka(t, func(f kafkaFixture) {
+		var losses atomic.Int32
+		countLoss := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { losses.Add(int32(len(partitions["in"]))) }
+		f.member(kgo.OnPartitionsRevoked(countLoss), kgo.OnPartitionsLost(countLoss))
+		time.Sleep(20 * time.Second)
+
+		own := kit.Must(f.Engine.NewConsumer(f.Context(), stream.ConsumerConfig{Group: "g", Topics: []string{"out"}}))(f)
+		streamtest.Go(f, func(ctx context.Context) error {
+			for range own.Records(ctx) { // the eviction's error is expected
+			}
+			return nil
+		})
+		for _, disturb := range []func(){
+			func() { streamtest.Rebalance(f, f.Engine, "g") },
+			func() { streamtest.Evict(f, f.Engine, "g") },
+		} {
+			time.Sleep(20 * time.Second)
+			generation := own.Group().Generation
+			disturb()
+			time.Sleep(20 * time.Second)
+			kit.Eq(f, "the other member has joined again", own.Group().Generation > generation, true)
+			kit.Eq(f, "partitions that the Kafka client has lost", losses.Load(), 0)
+		}
+	})
 }
