@@ -98,3 +98,16 @@ func TestFilesFollowTheHost(t *testing.T) {
 		}
 	})
 }
+
+// A closed directory takes its ballast of 8 MiB and its data. It keeps no blocks that were allocated ahead.
+func TestClosedDirectoryIsSmall(t *testing.T) {
+	dir := t.TempDir()
+	for range 2 {
+		eng := openAt(t, dir, stream.Options{MinFree: -1})
+		kit.Must(eng.Admin().EnsureTopic(t.Context(), "t", stream.TopicConfig{}))(t)
+		kit.Check(t, eng.Close())
+		if kib := diskUse(t, filepath.Join(dir, "meta")); kib > 1024 {
+			t.Errorf("the metadata takes %d KiB", kib)
+		}
+	}
+}

@@ -355,6 +355,9 @@ func (s *Store) Close() error {
 	if err == nil {
 		err = readError(cerr)
 	}
+	if err == nil {
+		vfs.ReleasePebbleLogs(s.o.FS, s.o.Dir)
+	}
 	return err
 }
 

@@ -1,8 +1,28 @@
 package vfs
 
-import pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+import (
+	"os"
+	"path/filepath"
+	"strings"
+
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+)
 
 func (d *disk) Pebble() pebblevfs.FS { return pebbleDisk{pebblevfs.Default} }
+
+// ReleasePebbleLogs gives back the blocks that pebble has allocated behind the end of each write-ahead log in dir. That database must be
+// closed. Only the disk has such blocks. A failure costs only space, and is ignored.
+func ReleasePebbleLogs(fsys FS, dir string) {
+	if _, isDisk := fsys.(*disk); !isDisk {
+		return
+	}
+	files, _ := fsys.List(dir)
+	for _, file := range files {
+		if strings.HasSuffix(file.Name, ".log") {
+			_ = os.Truncate(filepath.Join(dir, file.Name), file.Size)
+		}
+	}
+}
 
 // pebbleDisk is the disk as pebble sees it. Its syncs respect SkipSyncs, and a failed sync changes the cache id.
 type pebbleDisk struct{ pebblevfs.FS }
