@@ -60,6 +60,15 @@ func (l *Log) AppendInReserve(b batch.Batch, lostFrom, keep int64) (Appended, er
 	return l.write(p, b, keep)
 }
 
+// IsNext reports whether b follows its producer's last batch, so that Append would neither refuse its epoch or sequence, nor take it for
+// a duplicate.
+func (l *Log) IsNext(b batch.Batch) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	dup, err := l.producer(b.ProducerID()).checkSequence(b)
+	return dup == nil && err == nil
+}
+
 // writable returns an error if the log accepts no appends. mu is held.
 func (l *Log) writable() error {
 	if l.mu.closed {

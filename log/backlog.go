@@ -96,7 +96,7 @@ func (l *Log) BytesFrom(offset int64) (int64, error) {
 
 // BatchBytes is the size of the batches in all segments, without indexes and reserved space.
 func (l *Log) BatchBytes() (n int64) {
-	l.segments.Load().each(func(s *segment) { n += max(s.sealedSize.Load(), s.written.Load()) })
+	l.segments.Load().each(func(s *segment) { n += s.batchBytes() })
 	return n
 }
 
@@ -105,7 +105,7 @@ func (l *Log) EstimateSize() (records, bytes int64) {
 	var newest *segment
 	var newestBytes int64
 	l.segments.Load().each(func(s *segment) {
-		size := max(s.sealedSize.Load(), s.written.Load())
+		size := s.batchBytes()
 		bytes += size
 		if size > 0 && (newest == nil || s.base > newest.base) {
 			newest = s
