@@ -12,7 +12,7 @@ always=(test short vet staticcheck)
 # A package with tests has the steps race:DIR, long:DIR and fuzz:DIR, which cover it. The two tables below say what else a step covers.
 # As for the go command, x/... means x and all packages below it. A file outside all packages is named by its path.
 engine='go.mod log index txn group stream internal/storage/... internal/base/... internal/kafka internal/client internal/backend
-  internal/broker internal/internals internal/owntopic'
+  internal/bound internal/broker internal/internals internal/owntopic'
 queues='internal/queue/... internal/workers/...'
 processors='internal/processor/... stream/state'
 crash_tested="$engine $queues $processors internal/copies/... internal/tool/offline stream/job stream/cron stream/remote stream/wire
@@ -28,13 +28,14 @@ exercised=(
   stream/tests/engine "$engine internal/copies/... internal/test/rig internal/test/livedir"
   stream/job "$queues internal/client stream internal/test/backendtest internal/test/storedflows"
   stream/cron "$queues internal/owntopic"
-  stream/wire 'go.mod internal/broker internal/kafka group txn internal/intercept'
+  stream/wire 'go.mod internal/bound internal/broker internal/kafka group txn internal/intercept'
   stream/cluster 'go.mod stream internal/client internal/base/gauge internal/owntopic internal/workers/... internal/test/slowlink'
   internal/workers/keeper/tests "$queues"
   internal/workers/elected/tests "$queues"
   internal/copies/replica/tests 'internal/copies/... stream/remote'
   internal/tool/move/tests 'internal/tool/move'
-  internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile'
+  internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile
+    examples/relay/...'
   stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture"
   stream/web 'internal/tool/pages'
   cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture'

@@ -47,6 +47,9 @@ func LeaseOf[Lease any](ctx context.Context) (lease Lease, ok bool) {
 	return lease, ok
 }
 
+// IsOfHandler reports whether ctx is derived from the context of a queue's handler.
+func IsOfHandler(ctx context.Context) bool { return ctx.Value(leaseKey{}) != nil }
+
 // WithInterrupt is context.WithCancelCause for the parent of handlers' contexts. With the cause kafka.ErrJobCancelled the handler
 // keeps its lease, so the contexts of WhileLeased do not end. Any other cause ends them, even after a cancellation.
 func WithInterrupt(parent context.Context) (context.Context, context.CancelCauseFunc) {

@@ -64,6 +64,7 @@ var (
 	ErrGroupSubscribed      = &Error{86, 0, "group subscribes to the topic"}
 	ErrMetadataTooLarge     = &Error{12, 0, "metadata of an offset is too large"}
 	ErrDiskFull             = &Error{56, retriable, "disk is full"}
+	ErrFull                 = &Error{56, retriable, "topic or queue is full"}
 	ErrPartitionFailed      = &Error{56, retriable, "partition is offline after a storage error"}
 	ErrMetaFailed           = &Error{56, retriable, "metadata store failed"}
 	ErrStorage              = &Error{56, retriable, "storage error"}

@@ -22,15 +22,15 @@ import (
 
 // maxGenericMethods limits, by package, the methods of generic types that its exported names reach.
 var maxGenericMethods = map[string]int{
-	"stream":            280,
-	"stream/job":        230,
-	"stream/state":      230,
-	"stream/cron":       230,
-	"stream/outbox":     240,
-	"stream/streamtest": 290,
-	"stream/cluster":    280,
-	"stream/wire":       270,
-	"stream/web":        270,
+	"stream":            290,
+	"stream/job":        240,
+	"stream/state":      240,
+	"stream/cron":       240,
+	"stream/outbox":     250,
+	"stream/streamtest": 305,
+	"stream/cluster":    290,
+	"stream/wire":       280,
+	"stream/web":        280,
 }
 
 // A reach collects the instances of generic types that can be reached from some types: through fields, elements and the

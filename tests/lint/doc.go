@@ -10,7 +10,7 @@
 //	3      internal/copies <─ internal/broker <─ stream <─ internal/internals <─ internal/owntopic
 //	       internal/backend <─ stream
 //	2      log  group  txn  internal/queue          the queue's parts import each other as queueParts says
-//	1      index  internal/client  internal/witness  stream/remote
+//	1      index  internal/client <─ internal/bound  internal/witness  stream/remote
 //	0      internal/storage
 //	base   internal/kafka  internal/base  internal/test/kit
 //

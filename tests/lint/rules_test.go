@@ -35,6 +35,7 @@ var layers = map[string]int{
 	"internal/tool/notation": 0,
 
 	"index":            1,
+	"internal/bound":   1,
 	"internal/client":  1,
 	"internal/witness": 1,
 	"stream/remote":    1,
@@ -114,6 +115,7 @@ var queueParts = map[string][]string{
 	"records":    nil,
 	"clock":      nil,
 	"stall":      nil,
+	"overload":   nil,
 	"succession": nil,
 	"callnote":   nil,
 	"identity":   nil,
@@ -137,7 +139,7 @@ func processorParts(names ...string) (paths []string) {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
-	"internal/test/small":      {"examples/device/turnstile"},
+	"internal/test/small":      {"examples/device/turnstile", "examples/relay/spool"},
 	"internal/base/chans":      {"internal/kafka"},
 	"internal/base/clockguard": {"internal/kafka"},
 	"internal/base/object":     {"internal/kafka"},
@@ -152,6 +154,8 @@ var sameLayer = map[string][]string{
 	"internal/storage/meta": {
 		"internal/storage/vfs", "internal/storage/batch", "internal/storage/jobtable", "internal/storage/journal", "internal/storage/guard",
 	},
+
+	"internal/bound": {"internal/client"},
 
 	"stream":                  {"internal/broker", "internal/copies/backup", "internal/copies/replica", "internal/backend"},
 	"internal/internals":      {"stream", "internal/broker", "internal/backend"},

@@ -1,0 +1,236 @@
+package bound
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// Terms say how one of Runnel's own producers meets bounds. They travel in the context of NewProducer, so that they pass through a
+// program's wrappers.
+type Terms struct {
+	// IsExempt says that the producer writes only work that was accepted before.
+	IsExempt bool
+	// OwnTopics are exempt: those that the producer's loop reads itself, where it would wait for its own commit, and its dead letters.
+	OwnTopics []string
+	// Patience limits the wait for room. With 0, only the context of the call does.
+	Patience time.Duration
+}
+
+// LoopPatience is the Patience of a loop that runs transactions. A transaction holds up the readers of its other topics while it waits,
+// so the loop soon aborts it, and tries again.
+const LoopPatience = 5 * time.Second
+
+type termsKey struct{}
+
+// Mark returns the context for NewProducer.
+func (t Terms) Mark(ctx context.Context) context.Context {
+	return context.WithValue(ctx, termsKey{}, t)
+}
+
+// Exempt returns a context for NewProducer, whose producer no bound refuses.
+func Exempt(ctx context.Context) context.Context { return Terms{IsExempt: true}.Mark(ctx) }
+
+// Caller is one producer's side of the bounds. It is safe for concurrent use after Init.
+type Caller struct {
+	terms       Terms
+	failsAtOnce bool
+	mustNotWait func() bool
+
+	mu struct {
+		sync.Mutex
+		interruption error
+		waits        map[*context.CancelCauseFunc]struct{}
+	}
+}
+
+// Init takes the Terms from the context of NewProducer. failsAtOnce is stream.ProducerConfig.FailWhenFull. mustNotWait reports whether the
+// calling goroutine runs a callback, which would hold up other callbacks.
+func (c *Caller) Init(ctx context.Context, failsAtOnce bool, mustNotWait func() bool) {
+	c.terms, _ = ctx.Value(termsKey{}).(Terms)
+	c.failsAtOnce = failsAtOnce
+	c.mustNotWait = mustNotWait
+}
+
+// IsExempt reports whether a record is work that was accepted before, and so must pass any bound. ctx is that of its call.
+func (c *Caller) IsExempt(ctx context.Context, topic string) bool {
+	return c.terms.IsExempt || slices.Contains(c.terms.OwnTopics, topic) || client.IsOfHandler(ctx)
+}
+
+// MayWait reports whether a record that has waited so long for room may wait longer.
+func (c *Caller) MayWait(waited time.Duration) bool {
+	return !c.failsAtOnce && (c.terms.Patience == 0 || waited < c.terms.Patience)
+}
+
+// Interrupt ends all current and later waits with err, until Resume. kafka.ErrClosed is for good.
+func (c *Caller) Interrupt(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.interruption == nil || errors.Is(err, kafka.ErrClosed) {
+		c.mu.interruption = err
+	}
+	for cancel := range c.mu.waits {
+		(*cancel)(interrupted{err})
+	}
+}
+
+// Resume undoes Interrupt(err), unless there was an interruption with another error.
+func (c *Caller) Resume(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.interruption == err {
+		c.mu.interruption = nil
+	}
+}
+
+// interrupted is the cause with which Interrupt ends a wait.
+type interrupted struct{ error }
+
+// Admit takes one record of a topic through its gates, and waits for room if it may. With a Scope, only the scope's first record is
+// checked, and the others share its result. The caller must settle the ticket.
+//
+// Errors: a *kafka.FullError, together with the error of ctx if that has ended the wait; the error of Interrupt; that of a measurement.
+func (c *Caller) Admit(ctx context.Context, gates *Set, topic string, load Load, scope *Scope) (Ticket, error) {
+	if scope == nil {
+		t, _, err := c.check(ctx, gates, topic, load)
+		return t, err
+	}
+	v, isFirst := scope.verdictFor(topic, gates)
+	if isFirst {
+		defer close(v.known)
+		t, refuser, err := c.check(ctx, gates, topic, load)
+		v.refuser, v.err = refuser, err
+		return t, err
+	}
+
+	if scope.lastPassed.Load() != v {
+		if err := chans.Await(ctx, v.known); err != nil {
+			return Ticket{}, err
+		}
+		if v.refuser != nil {
+			v.refuser.CountRefused(load.Records)
+		}
+		if v.err != nil {
+			return Ticket{}, v.err
+		}
+		scope.lastPassed.Store(v)
+	}
+	return gates.Force(load), nil
+}
+
+func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load) (_ Ticket, refuser *Gate, _ error) {
+	if t, ok := gates.Take(load); ok {
+		return t, nil, nil
+	}
+	if c.IsExempt(ctx, topic) {
+		return gates.Force(load), nil, nil
+	}
+	return gates.pass(load, func(g *Gate, amount int64) error {
+		err := g.try(ctx, amount)
+		if !errors.Is(err, kafka.ErrFull) || !c.MayWait(0) || c.mustNotWait() {
+			return err
+		}
+		return c.wait(ctx, g, amount)
+	})
+}
+
+// wait waits at a gate until there is room, ctx or the producer's patience ends, or Interrupt is called.
+func (c *Caller) wait(ctx context.Context, g *Gate, amount int64) error {
+	limited, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if c.terms.Patience > 0 {
+		defer time.AfterFunc(c.terms.Patience, func() { cancel(nil) }).Stop()
+	}
+	c.addWait(&cancel)
+	defer c.removeWait(&cancel)
+
+	err := g.wait(limited, amount)
+	if !errors.Is(err, kafka.ErrFull) {
+		return err
+	}
+	if cause, ok := context.Cause(limited).(interrupted); ok {
+		return cause.error
+	}
+	return AfterWait(ctx, err)
+}
+
+// AfterWait returns the error of a record that has waited for room in vain. If ctx has ended, the result matches that error too.
+func AfterWait(ctx context.Context, full error) error {
+	if ctx.Err() == nil {
+		return full
+	}
+	return fmt.Errorf("%w: %w", kafka.ContextError(ctx), full)
+}
+
+func (c *Caller) addWait(cancel *context.CancelCauseFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.interruption != nil {
+		(*cancel)(interrupted{c.mu.interruption})
+	}
+	if c.mu.waits == nil {
+		c.mu.waits = map[*context.CancelCauseFunc]struct{}{}
+	}
+	c.mu.waits[cancel] = struct{}{}
+}
+
+func (c *Caller) removeWait(cancel *context.CancelCauseFunc) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.mu.waits, cancel)
+}
+
+// Scope is records that a bound judges together. The zero value suits one call of ProduceAll, which is checked once for each partition or
+// queue. It is safe for concurrent use.
+type Scope struct {
+	// IsTxn makes it a transaction, which is checked once for each topic. No reader can pass an open transaction, so a second check
+	// could wait for ever.
+	IsTxn bool
+
+	lastPassed atomic.Pointer[verdict] // saves most records the lock
+	mu         sync.Mutex
+	verdicts   map[subject]*verdict
+}
+
+// subject is what a scope checks once.
+type subject struct {
+	topic string
+	gates *Set // nil in a transaction
+}
+
+// verdict is the result for the first record of a subject.
+type verdict struct {
+	subject subject
+	known   chan struct{} // closed when the other fields are set
+	refuser *Gate
+	err     error
+}
+
+// verdictFor returns the verdict for a record. If isFirst, the caller must complete it.
+func (s *Scope) verdictFor(topic string, gates *Set) (_ *verdict, isFirst bool) {
+	of := subject{topic, gates}
+	if s.IsTxn {
+		of.gates = nil
+	}
+	if last := s.lastPassed.Load(); last != nil && last.subject == of {
+		return last, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if v := s.verdicts[of]; v != nil {
+		return v, false
+	}
+	if s.verdicts == nil {
+		s.verdicts = map[subject]*verdict{}
+	}
+	s.verdicts[of] = &verdict{subject: of, known: make(chan struct{})}
+	return s.verdicts[of], true
+}

@@ -1,0 +1,22 @@
+// Package bound lets a topic or a queue say that it is full. It knows neither: each has a Gate, with a function that measures how much
+// more fits.
+//
+//	gate.go     the room of one bound, and the callers that wait for it
+//	set.go      the gates that a record must pass, and its ticket
+//	caller.go   how a producer meets a bound: what is exempt, what is checked once, and how long it waits
+//	wire.go     what a server and the cluster's client tell each other
+//
+// Measuring is too slow for each record. So a gate hands out the room that it has last measured, and measures again when that is used up,
+// or after Reading.HoldsFor. A record counts from when it passes the gate until its Ticket is settled. By then it is in the log, where the
+// next measurement finds it, or it has failed.
+//
+// # Invariants
+//
+//   - A bound is soft: while any room is left, a load of any size passes.
+//   - Callers that wait get room in the order of their arrival, and before any caller that has not waited.
+//   - A caller that waits measures again after each Gate.Changed, and after Reading.HoldsFor. So a missed call of Changed only delays it.
+//   - An exempt record neither waits nor measures.
+//   - A gate has no goroutine, and an unused gate has no timer.
+//
+// Locks: Gate.measuring is held while the owner measures, and all other locks are leaves.
+package bound
