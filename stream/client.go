@@ -49,6 +49,7 @@ type Sender interface {
 	//   - It waits for buffer memory, up to ProducerConfig.MaxBlock or until ctx ends.
 	//   - If an open queue cannot keep up with the records that have a JobID or NotBefore, each such record waits up to 100 ms
 	//     for that queue, unless MaxBlock is shorter.
+	//   - It waits while the topic or its queue is full, until ctx ends; see ProducerConfig.FailWhenFull.
 	//   - The call that fills a batch may write the batch to the disk, and syncs first if the segment is full.
 	//   - On a cluster, a topic's first record waits for metadata.
 	//
@@ -291,6 +292,7 @@ type Admin interface {
 	//   - a member's removal for exceeding MaxPollInterval, until the member has polled or closed and the group has committed its
 	//     records;
 	//   - with TopicConfig.DeleteFinished, the queues and groups that keep records on the disk;
+	//   - that the queue or the partition is full, and which group keeps the partition so;
 	//   - for a processor of package state that runs with this client, what it is stuck on or what holds it back.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it cannot

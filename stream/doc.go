@@ -141,6 +141,11 @@
 // records returns an error until you give them up with Engine.SkipCorrupt. Engine.Verify searches for damage.
 // Options.ReadOnly opens a directory without changing it.
 //
+// # Backpressure
+//
+// TopicConfig.MaxBacklogBytes, QueueConfig.MaxOpenJobs and QueueConfig.MaxWait bound a backlog without deleting from it. At a bound,
+// producers wait for room, or get a FullError with ProducerConfig.FailWhenFull.
+//
 // # Concurrency
 //
 // Engine, Producer and Admin are safe for concurrent use. Callbacks run one at a time per producer, in offset order

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -84,7 +85,7 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 	}
 	var producer Producer
 	if !o.DryRun { // before the long read, since it may be refused
-		if producer, err = c.NewProducer(ctx, ProducerConfig{Partitioner: ManualPartitioner()}); err != nil {
+		if producer, err = c.NewProducer(bound.Exempt(ctx), ProducerConfig{Partitioner: ManualPartitioner()}); err != nil {
 			return report, err
 		}
 		defer func() { err = errors.Join(err, producer.Close(ctx)) }()

@@ -63,6 +63,9 @@ var (
 	// ErrDiskFull: the append would leave less than Options.MinFree. Reads and commits still work, and appends succeed
 	// again when there is space.
 	ErrDiskFull error = kafka.ErrDiskFull
+	// ErrFull: a topic or a queue has reached its bound; see FullError. The record was not written, and may be sent again. A call that has
+	// waited for room also matches the error of its context.
+	ErrFull error = kafka.ErrFull
 	// ErrPartitionFailed: a storage error has taken the partition offline. The engine reopens it when the disk works
 	// again; see Admin.Health. Until then:
 	//

@@ -38,6 +38,7 @@ func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicP
 		return out, err
 	}
 	e.explainForwarder(group, out)
+	a.explainFull(ctx, group, out)
 	return out, a.explainKept(ctx, out)
 }
 

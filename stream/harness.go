@@ -52,7 +52,7 @@ func (p *producer) kill() {
 	if !p.closed.Swap(true) {
 		defer close(p.ended)
 	}
-	p.pool.disable(kafka.ErrClosed)
+	p.interruptWaits(kafka.ErrClosed)
 	p.forceClose.Store(true)
 	p.cancel(kafka.ErrClosed)
 	p.eachPartition(p.failAll)

@@ -85,7 +85,7 @@ type ProducerMetrics struct {
 	At time.Time
 	// Totals appended to the log. Bytes is the size of the batches before compression, WrittenBytes after.
 	Records, Batches, Bytes, WrittenBytes int64
-	// Failed counts records that failed for any reason. Retries counts retries of batches.
+	// Failed counts records that failed for any reason but ErrFull, which their topic or queue counts. Retries counts retries of batches.
 	Failed, Retries int64
 	// QueueTime is the time from a batch's first record to its append, summed over QueuedBatches. AckTime is the time
 	// from the append to the sync, summed over AckedBatches. A ProduceSync that finds nothing buffered is not counted.

@@ -247,7 +247,13 @@ func (m StandbyMetrics) rows() []metricRow {
 }
 
 func (m TopicMetrics) rows() []metricRow {
-	return []metricRow{gauge("size_bytes", "Size of the topic's records, after compression.", float64(m.Bytes))}
+	return []metricRow{
+		gauge("size_bytes", "Size of the topic's records, after compression.", float64(m.Bytes)),
+		gauge("max_backlog_bytes", "Bound of each partition's backlog, or 0.", float64(m.MaxBacklogBytes)),
+		counter("refused_records_total", "Records refused because the topic was full.", float64(m.Refused)),
+		gauge("blocked_calls", "Calls that wait for room in the topic.", float64(m.Blocked)),
+		counter("dropped_records_total", "Records with acks=0 lost because the topic or its queue was full.", float64(m.Dropped)),
+	}
 }
 
 func (m GroupMetrics) rows() []metricRow {
@@ -258,6 +264,7 @@ func (m LagMetrics) rows() []metricRow {
 	return []metricRow{
 		gauge("lag_records", "Records after the group's committed offsets.", float64(m.Lag)),
 		gauge("lag_seconds", "Age of the oldest of those records, or 0.", m.LagTime.Seconds()),
+		gauge("lag_bytes", "Size of those records, after compression.", float64(m.LagBytes)),
 	}
 }
 
@@ -318,6 +325,8 @@ func (m QueueMetrics) rows() []metricRow {
 		counter("suspended_total", "Attempts that ended with Suspend.", float64(m.Suspended)),
 		histogram("wait_duration_seconds", "Time from when an attempt could first start until it did.", m.WaitTimes),
 		histogram("run_duration_seconds", "Time from the start of an attempt to its end.", m.RunTimes),
+		counter("refused_records_total", "Records refused because the queue was full.", float64(m.Refused)),
+		gauge("blocked_calls", "Calls that wait for room in the queue.", float64(m.Blocked)),
 	}
 }
 

@@ -40,11 +40,16 @@ type LagMetrics struct {
 	//     the newest of them.
 	Oldest  time.Time
 	LagTime time.Duration
+	// LagBytes is the size of the unread records as they are stored, which TopicConfig.MaxBacklogBytes limits in each partition. It may
+	// be a batch and a few KiB too high for each partition. For records that no reader has touched since Open, it assumes that all have
+	// one size.
+	LagBytes int64
 }
 
 // add adds a partition's unread records. oldest is in ms.
-func (l *LagMetrics) add(records, oldest int64, now time.Time) {
+func (l *LagMetrics) add(records, bytes, oldest int64, now time.Time) {
 	l.Lag += records
+	l.LagBytes += bytes
 	l.Oldest = earlier(l.Oldest, oldest)
 	if !l.Oldest.IsZero() {
 		l.LagTime = max(now.Sub(l.Oldest), 0)
@@ -82,9 +87,10 @@ func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMe
 		records, oldest, unknown := t.EstimateLag(tp.Partition, offset)
 		err = cmp.Or(err, unknown)
 		inTopic := g.Topics[tp.Topic]
-		inTopic.add(records, oldest, now)
+		bytes := t.EstimateLagBytes(tp.Partition, offset)
+		inTopic.add(records, bytes, oldest, now)
 		g.Topics[tp.Topic] = inTopic
-		g.add(records, oldest, now)
+		g.add(records, bytes, oldest, now)
 	}
 	return g, err
 }

@@ -199,6 +199,7 @@ type TopicConfig struct {
 	// is smaller in these cases:
 	//
 	//   - With DeleteFinished it is 64 MiB, or a 32nd of the disk if the disk is smaller than 2 GiB, but at least 1 MiB.
+	//   - With DeleteFinished and MaxBacklogBytes, it is at most half of MaxBacklogBytes, but at least 256 KiB.
 	//   - In a topic that was created with RetentionBytes, it is at most a quarter of RetentionBytes, but at least 1 MiB and at
 	//     least max.message.bytes.
 	SegmentBytes int64
@@ -248,6 +249,19 @@ type TopicConfig struct {
 	//   - min.cleanable.dirty.ratio is the share of new bytes that starts a compaction; the default is 0.5.
 	//   - min.compaction.lag.ms is the age below which a record is not compacted; the default is 0.
 	Config map[string]string
+	// MaxBacklogBytes makes a partition full while its backlog has that many bytes (runnel.max.backlog.bytes). By default there is no
+	// limit, and "-1" in Config removes one. Producers then wait, or get a FullError; see ProducerConfig.FailWhenFull.
+	//
+	// The backlog is the batches, as they are stored, that the slowest reader has not committed. The readers are the groups that
+	// DeleteFinished counts, which include processors and forwarders. Without a reader, the backlog is the whole partition. Room comes back
+	// with a commit, so choose more than the traffic of one ConsumerConfig.CommitInterval.
+	//
+	// The bound is soft. Below it, a record or a call of ProduceAll of any size is accepted. A transaction is checked only at its first
+	// record in the topic. The bound deletes nothing: with DeleteFinished, a partition's files stay below three times the bound, or 1 MiB,
+	// and otherwise the retention decides.
+	//
+	// A topic that is compacted or has a queue cannot have the setting (ErrInvalidConfig), and Kafka returns ErrUnsupported.
+	MaxBacklogBytes int64
 }
 
 // Validate reports all invalid settings at once. The error matches ErrInvalidConfig or ErrInvalidPartitions.
@@ -261,7 +275,7 @@ func (c *TopicConfig) Validate() error {
 	}
 	errs = append(errs, notNegative("SegmentBytes", c.SegmentBytes), notNegative("RetentionBytes", c.RetentionBytes),
 		notNegative("Retention", c.Retention), notNegative("DeleteRetention", c.DeleteRetention),
-		notNegative("MaxCompactionLag", c.MaxCompactionLag))
+		notNegative("MaxCompactionLag", c.MaxCompactionLag), notNegative("MaxBacklogBytes", c.MaxBacklogBytes))
 	for name := range c.fields() {
 		if _, both := c.Config[name]; both {
 			errs = append(errs, fmt.Errorf("%w: %s is set in Config and by its field", kafka.ErrInvalidConfig, name))
@@ -299,6 +313,7 @@ func (c *TopicConfig) fields() map[string]string {
 	number("retention.ms", millis(c.Retention))
 	number("delete.retention.ms", millis(c.DeleteRetention))
 	number("max.compaction.lag.ms", millis(c.MaxCompactionLag))
+	number(broker.MaxBacklogBytes, c.MaxBacklogBytes)
 	if c.DeleteFinished {
 		m[broker.DeleteFinished] = "true"
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/base/wheel"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -23,6 +24,9 @@ import (
 // and the records of the partitions that the member still owns are read again. Such errors include the member's removal from its
 // group, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before each retry doubles from
 // 100 ms to 1 s.
+//
+// If an output is full, a record waits up to 5 s for room. It then fails with ErrFull, which also aborts the transaction. The topics that
+// Process reads itself are never full for it.
 //
 // A panic in fn is not recovered: Process aborts the transaction, and the panic propagates to the caller of Process.
 //
@@ -72,7 +76,8 @@ func (e *Engine) Process(
 	c.Consumer.ManualCommit = true
 	c.Consumer.Isolation = ReadCommitted
 
-	p, err := e.NewProducer(ctx, c.Producer)
+	terms := bound.Terms{OwnTopics: c.Consumer.Topics, Patience: bound.LoopPatience}
+	p, err := e.NewProducer(terms.Mark(ctx), c.Producer)
 	if err != nil {
 		return err
 	}

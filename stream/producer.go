@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -21,7 +22,7 @@ import (
 
 // producer implements Producer on an engine. A record of Produce or ProduceAll takes these steps:
 //
-//  1. producer_topic.go finds its topic and asks the partitioner for a partition.
+//  1. producer_topic.go finds its topic and asks the partitioner for a partition. producer_bound.go waits for room there.
 //  2. producer_partition.go validates it and adds it to the open batch.
 //  3. producer_send.go appends the batch, retries it, waits for the sync and acknowledges it.
 //  4. producer_callbacks.go runs its callback, or producer_sync.go wakes the waiting caller.
@@ -40,6 +41,7 @@ type producer struct {
 	halts       bool // see client.WithHalt
 
 	partitionWarning client.PartitionWarning
+	bounds           bound.Caller
 
 	txn            atomic.Pointer[transaction] // the open transaction, or nil
 	closed         atomic.Bool
@@ -94,6 +96,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	c = c.withDefaults()
 	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
 	p.halts = client.Halts(ctx)
+	p.bounds.Init(ctx, c.FailWhenFull, inAnyCallback)
 	p.pool.init(c.BufferMemory)
 	p.buffers.New = func() any { b := make([]byte, 0, c.BatchSize); return &b }
 	p.batches.New = func() any { return new(producerBatch) }
@@ -138,13 +141,15 @@ func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, erro
 
 func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	r = p.interceptSend(r)
-	pp, err := p.partitionFor(ctx, r)
+	var ticket bound.Ticket
+	pp, err := p.partitionFor(ctx, r, nil, &ticket)
 	if err == nil {
 		done := ctx.Done()
 		pp.mu.Lock()
 		if !p.putFast(done, pp, r, fn) {
 			err = p.bufferLocked(ctx, pp, r, batchEntry{fn: fn})
 		}
+		pp.holdTicket(ticket)
 		pp.mu.Unlock()
 	}
 	if err != nil {
@@ -152,9 +157,11 @@ func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, erro
 	}
 }
 
-// rejectRecord counts a record that was never buffered, and returns the error to report for it.
+// rejectRecord counts a record that was never buffered, and returns the error to report for it. A bound counts its refusals itself.
 func (p *producer) rejectRecord(err error) error {
-	p.rejected.Add(1)
+	if !errors.Is(err, kafka.ErrFull) {
+		p.rejected.Add(1)
+	}
 	return p.failTxn(err)
 }
 
@@ -236,7 +243,7 @@ func (p *producer) Close(ctx context.Context) error {
 // goroutine, so a blocked callback cannot hang it.
 func (p *producer) shutDown(ctx context.Context) error {
 	defer close(p.ended)
-	p.pool.disable(kafka.ErrClosed)
+	p.interruptWaits(kafka.ErrClosed)
 	txnErr := p.closeTxn(ctx)
 	err := p.awaitBatches(ctx)
 	if err != nil {
@@ -255,6 +262,17 @@ func (p *producer) shutDown(ctx context.Context) error {
 	p.callbacks.startNow()
 	p.cancel(nil)
 	return errors.Join(err, txnErr)
+}
+
+// interruptWaits fails the calls that wait for memory or for room, and all that would wait later. resumeWaits undoes it.
+func (p *producer) interruptWaits(err error) {
+	p.pool.disable(err)
+	p.bounds.Interrupt(err)
+}
+
+func (p *producer) resumeWaits(err error) {
+	p.pool.enable(err)
+	p.bounds.Resume(err)
 }
 
 // failAll fails the partition's batches with kafka.ErrClosed. Close calls it when its context has ended.

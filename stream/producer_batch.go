@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -50,9 +51,10 @@ type producerBatch struct {
 	offered    bool      // Faults.Delay has seen it
 	hasCall    bool      // some entry has a call
 	tries      int
-	watched    bool        // watchNewBatches has seen it
-	flushes    []*syncCall // calls that wait for the whole batch
-	slot       int64       // MaxInFlight slot; see sharesSlot
+	watched    bool         // watchNewBatches has seen it
+	flushes    []*syncCall  // calls that wait for the whole batch
+	slot       int64        // MaxInFlight slot; see sharesSlot
+	ticket     bound.Ticket // of records that have passed a bound; see holdTicket
 
 	// The outcome.
 	log      *broker.LogHandle // the log that it was appended to

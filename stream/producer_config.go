@@ -83,6 +83,10 @@ type ProducerConfig struct {
 	CompressionLevel int
 	// Interceptors are called in order for each record (interceptor.classes).
 	Interceptors []ProducerInterceptor
+	// FailWhenFull makes a record fail at once with a FullError while its topic or queue is full; see TopicConfig.MaxBacklogBytes,
+	// QueueConfig.MaxOpenJobs and QueueConfig.MaxWait. By default the call waits for room until its context ends, and calls that wait
+	// get room in the order of their arrival. A produce callback never waits.
+	FailWhenFull bool
 }
 
 // Defaults of ProducerConfig that apply only to an engine. The defaults that a cluster shares are in internal/client.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/wheel"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
@@ -90,10 +91,11 @@ func (p *producer) accumulatorFor(pp *partitionProducer) *accumulator {
 }
 
 // bufferRecord adds a record to the partition's open batch, waiting for buffer memory if necessary. After an error the
-// record is not buffered, and the caller must report it.
-func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry) error {
+// record is not buffered, and the caller must report it. bufferRecord takes over the ticket.
+func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, ticket bound.Ticket) error {
 	pp.mu.Lock()
 	err := p.bufferLocked(ctx, pp, r, e)
+	pp.holdTicket(ticket)
 	pp.mu.Unlock()
 	return err
 }

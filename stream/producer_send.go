@@ -342,6 +342,7 @@ const (
 func (p *producer) finish(pp *partitionProducer, b *producerBatch, err error) {
 	a := pp.mu.acc
 	b.err = err
+	b.ticket.Settle()
 	p.failTxn(err)
 	if err == nil {
 		pp.mu.stats.countBatch(b)

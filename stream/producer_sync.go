@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/base/wheel"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
@@ -38,17 +39,19 @@ func (p *producer) produceSync(ctx context.Context, r *Record, rec *Receipt) err
 }
 
 func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error {
-	pp, err := p.partitionFor(ctx, r)
+	var ticket bound.Ticket
+	pp, err := p.partitionFor(ctx, r, nil, &ticket)
 	if err != nil {
 		return p.rejectRecord(err)
 	}
 	pp.mu.Lock()
 	if a := pp.mu.acc; (a != nil && !a.idle()) || (p.e.b.Injection.Faults != nil && p.mayDelay(pp)) {
 		pp.mu.Unlock()
-		*rec, err = p.sendBuffered(ctx, pp, r)
+		*rec, err = p.sendBuffered(ctx, pp, r, ticket)
 		return err
 	}
 	upto, err := p.appendDirect(ctx, pp, r, rec)
+	ticket.Settle()
 	if err != nil {
 		*rec = Receipt{}
 		pp.mu.stats.failed++
@@ -140,10 +143,10 @@ func durableFor(acks Acks, upto int64) int64 {
 }
 
 // sendBuffered adds one record to those already buffered, flushes them and waits for it.
-func (p *producer) sendBuffered(ctx context.Context, pp *partitionProducer, r *Record) (Receipt, error) {
+func (p *producer) sendBuffered(ctx context.Context, pp *partitionProducer, r *Record, ticket bound.Ticket) (Receipt, error) {
 	out := make([]Result, 1)
 	c := newSyncCall(out)
-	if err := p.bufferRecord(ctx, pp, r, batchEntry{call: c}); err != nil {
+	if err := p.bufferRecord(ctx, pp, r, batchEntry{call: c}, ticket); err != nil {
 		return Receipt{}, p.rejectRecord(err)
 	}
 	ctx, end := p.e.b.Injection.Expire(ctx)
@@ -223,9 +226,10 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 	var seen map[*partitionProducer]struct{}
 	for i := range rs {
 		r := p.interceptSend(&rs[i])
-		pp, err := p.partitionFor(ctx, r)
+		var ticket bound.Ticket
+		pp, err := p.partitionFor(ctx, r, &c.bounds, &ticket)
 		if err == nil {
-			err = p.bufferRecord(ctx, pp, r, batchEntry{call: c, index: int32(i)})
+			err = p.bufferRecord(ctx, pp, r, batchEntry{call: c, index: int32(i)}, ticket)
 		}
 		if err != nil {
 			c.resolve(i, Receipt{}, p.rejectRecord(err))
@@ -265,6 +269,8 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 
 // syncCall tracks what a blocked caller waits for: the records of ProduceSync or ProduceAll, or the batches of Flush.
 type syncCall struct {
+	bounds bound.Scope // of ProduceAll
+
 	mu struct {
 		sync.Mutex
 		remaining int

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -33,8 +34,9 @@ func (slots partitionSlots) used(yield func(*partitionProducer) bool) {
 	}
 }
 
-// partitionFor chooses a record's partition and adds it to the open transaction, if there is one.
-func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProducer, error) {
+// partitionFor chooses a record's partition, passes its bounds, and adds it to the open transaction, if there is one. call and ticket are
+// those of passBounds. After an error, the ticket is settled.
+func (p *producer) partitionFor(ctx context.Context, r *Record, call *bound.Scope, ticket *bound.Ticket) (*partitionProducer, error) {
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
@@ -77,11 +79,20 @@ func (p *producer) partitionFor(ctx context.Context, r *Record) (*partitionProdu
 	if pp == nil {
 		pp = p.usePartition(topic, n)
 	}
+	if gates := pp.p.Gates(); gates != nil {
+		var err error
+		if *ticket, err = p.passBounds(ctx, gates, pp, r, call); err != nil {
+			return nil, err
+		}
+	}
 	if len(r.Headers) > 0 {
 		p.throttleForQueues(ctx, pp, r)
 	}
 	if tx := p.txn.Load(); tx != nil {
-		return pp, tx.addPartition(ctx, pp.p)
+		if err := tx.addPartition(ctx, pp.p); err != nil {
+			ticket.Settle()
+			return nil, err
+		}
 	}
 	return pp, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -28,6 +29,7 @@ type transaction struct {
 	skipsRemote bool
 	// onSend, if not nil, is called before records or offsets are added.
 	onSend func()
+	bounds bound.Scope
 
 	ending chan struct{} // semaphore held by Commit or Abort
 	mu     struct {
@@ -63,7 +65,7 @@ func (p *producer) begin(ctx context.Context) (*transaction, error) {
 	if p.closed.Load() {
 		return nil, kafka.ErrClosed
 	}
-	tx := &transaction{p: p, ending: make(chan struct{}, 1)}
+	tx := &transaction{p: p, bounds: bound.Scope{IsTxn: true}, ending: make(chan struct{}, 1)}
 	tx.mu.partitions = map[*broker.Partition]struct{}{}
 	if !p.txn.CompareAndSwap(nil, tx) {
 		return nil, fmt.Errorf("%w: the producer's last transaction is still open", kafka.ErrInvalidTxnState)
@@ -337,13 +339,20 @@ func (tx *transaction) commit(ctx context.Context) error {
 	if err := tx.p.flush(ctx); err != nil {
 		return err
 	}
-	tx.mu.Lock()
-	abortErr := tx.mu.abortErr
-	tx.mu.Unlock()
-	if abortErr != nil {
-		return tx.abortError(abortErr)
+	if err := tx.checkNotAborted(); err != nil {
+		return err
 	}
 	return tx.endTxn(ctx, true)
+}
+
+// checkNotAborted returns an error if the transaction can only be aborted.
+func (tx *transaction) checkNotAborted() error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.mu.abortErr != nil {
+		return tx.abortError(tx.mu.abortErr)
+	}
+	return nil
 }
 
 func (tx *transaction) Abort(ctx context.Context) error {
@@ -360,9 +369,9 @@ func (tx *transaction) abort(ctx context.Context) error {
 	aborted := fmt.Errorf("%w: by Abort", kafka.ErrTxnAborted)
 	err := tx.blockSends(ctx, func() {
 		tx.markAbortOnly(aborted)
-		tx.p.pool.disable(aborted) // calls waiting for memory would delay the abort
+		tx.p.interruptWaits(aborted) // calls that wait would delay the abort
 	})
-	tx.p.pool.enable(aborted) // before there can be another transaction
+	tx.p.resumeWaits(aborted) // before there can be another transaction
 	if err != nil {
 		return err
 	}

@@ -57,8 +57,10 @@ type QueueInfo struct {
 	// of Clients, and the workers in the queue's own process share the key "". A worker without an entry takes jobs of all kinds.
 	// Kinds is nil if no worker has an entry.
 	Kinds map[string][]string
-	// HoldLateUndos is the setting of that name in QueueConfig.
+	// HoldLateUndos, MaxOpenJobs and MaxWait are the settings of those names in QueueConfig.
 	HoldLateUndos bool
+	MaxOpenJobs   int
+	MaxWait       time.Duration
 }
 
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.

@@ -14,9 +14,9 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues and HoldLateUndos are stored
-// with the queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka clients that work on
-// the queue through stream/wire.
+// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues, HoldLateUndos, MaxOpenJobs
+// and MaxWait are stored with the queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka
+// clients that work on the queue through stream/wire.
 //
 // The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
 // Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.
@@ -123,6 +123,24 @@ type QueueConfig struct {
 	// If the queue cannot tell what became of a cancelled parent's id, the child's undos count as late. That is so if the parent has
 	// left the history, or was a child itself.
 	HoldLateUndos bool
+
+	// MaxOpenJobs makes the queue full while it has that many jobs that are neither finished nor dead, also scheduled and suspended
+	// ones. By default there is no limit. Producers of the queue's topics then wait, or get a FullError; see
+	// ProducerConfig.FailWhenFull.
+	//
+	// This bound and MaxWait are soft: below them, a call of ProduceAll or a transaction of any size is accepted. They never refuse work
+	// that was accepted: retries, steps, children, mail, undos, dead letters, and calls with the context of a handler. A duplicate or a
+	// replacement is refused like a new job.
+	//
+	// With FullQueues, a client may go on for 100 ms and a round trip after the queue is full, and takes up to 10 s to notice a first
+	// bound. On Kafka, the bounds apply only to clients that have the queue open or use Jobs.Enqueue.
+	MaxOpenJobs int
+	// MaxWait makes the queue full while a new job would wait longer than this for a worker. By default there is no limit.
+	//
+	// The wait is estimated as the ready jobs, times the recent time of a job, divided by the workers. If jobs have lately started more
+	// slowly than that, as under a Rate, their pace counts instead. While no job starts, the wait is that of the oldest ready job. A job
+	// that waits for its time, its key or a signal is not ready. FullError.RetryAfter says when to try again.
+	MaxWait time.Duration
 }
 
 const maxQueueWorkers = 100_000

@@ -49,6 +49,10 @@ type QueueMetrics struct {
 	OldestReady time.Duration
 	// Replaced counts jobs that were replaced by later records with their ids, and Suspended attempts that ended with Suspend.
 	Replaced, Suspended int64
+	// Refused counts the records that have failed at MaxOpenJobs or MaxWait, and each retry of a Kafka client. A client with FullQueues
+	// reports its refusals with its next record. Blocked is the number of calls that wait for room now, in the process of an engine.
+	Refused int64
+	Blocked int
 }
 
 // KindMetrics counts the attempts at the jobs of one kind. The fields are as in QueueMetrics, but Died has only jobs that
@@ -82,13 +86,14 @@ func (e *Engine) measureQueues(m *Metrics) (err error) {
 		if !errors.Is(unknown, ErrUnknownGroup) { // deleted meanwhile
 			err = cmp.Or(err, unknown)
 		}
-		c := d.Counts
+		c, bounded := d.Counts, q.Gate().Counts()
 		m.Queues[q.Name()] = QueueMetrics{
 			QueueStats: e.queueStats(d.Partitions...), Delivered: c.Delivered, Accepted: c.Accepted,
 			Released: c.Released, Expired: c.Expired, Died: c.Died, Redriven: c.Redriven, Removed: c.Removed,
 			Syncs: c.Syncs, Snoozed: c.Snoozed, Overruns: c.Overruns, Duplicates: c.Duplicates, Cancelled: c.Cancelled,
 			Dismissed: c.Dismissed, Paused: d.Settings.Paused, WaitTimes: d.Times.Wait, RunTimes: d.Times.Run,
 			Clients: len(member.ExternalAmong(d.Members)), OldestReady: e.oldestReady(&d), Replaced: c.Replaced, Suspended: c.Suspended,
+			Refused: bounded.Refused, Blocked: bounded.Waiting,
 		}
 		m.addKinds(q.Name(), d.Kinds)
 	}

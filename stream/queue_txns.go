@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -211,7 +212,7 @@ func (t *queueTxns) begin() (*transaction, error) {
 	p := t.mu.producer
 	if p == nil {
 		var err error
-		p, err = t.engine.newProducer(t.ctx, ProducerConfig{
+		p, err = t.engine.newProducer(bound.Exempt(t.ctx), ProducerConfig{
 			TransactionalID: queueTxnPrefix + t.queue, MaxMessageBytes: lease.MaxNextBytes, BufferMemory: 2 * lease.MaxNextBytes,
 			Partitioner: &nextPartitioner{}, TransactionTimeout: client.OwnTransactionTimeout,
 		})

@@ -59,6 +59,27 @@ groups:
         annotations:
           summary: 'A job of {{ $labels.queue }} has waited for a worker for {{ $value | humanizeDuration }}'
 
+      # Short refusals are what a bound is for. These rules fire when producers have been refused or blocked for 10 minutes.
+      - alert: RunnelTopicFull
+        expr: rate(runnel_topic_refused_records_total[5m]) > 0 or max_over_time(runnel_topic_blocked_calls[3m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Topic {{ $labels.topic }} keeps being full; runnel_group_lag_bytes shows the group that is behind'
+
+      - alert: RunnelQueueFull
+        expr: rate(runnel_queue_refused_records_total[5m]) > 0 or max_over_time(runnel_queue_blocked_calls[3m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Queue {{ $labels.queue }} keeps being full'
+
+      - alert: RunnelRecordsDropped
+        expr: increase(runnel_topic_dropped_records_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'Records with acks=0 were lost because {{ $labels.topic }} or its queue was full'
+
       - alert: RunnelJobsDead
         expr: last_over_time(runnel_queue_dead_records[3m]) > 0
         labels: {severity: warning}

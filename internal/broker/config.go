@@ -30,6 +30,7 @@ type Config struct {
 	MaxLag          time.Duration // max.compaction.lag.ms
 	DirtyRatio      float64       // min.cleanable.dirty.ratio
 	DeleteFinished  bool          // runnel.delete.finished
+	MaxBacklogBytes int64         // runnel.max.backlog.bytes; 0: none
 }
 
 // Expires reports whether retention removes records by age or size.
@@ -41,8 +42,11 @@ const forever = time.Duration(math.MaxInt64 / int64(time.Millisecond) * int64(ti
 // DefaultMaxMessageBytes is Kafka's default for max.message.bytes: a batch of 1 MiB and its header.
 const DefaultMaxMessageBytes = 1<<20 + 12
 
-// DeleteFinished is the name of the one topic setting that Kafka does not have.
-const DeleteFinished = "runnel.delete.finished"
+// These are the names of the topic settings that Kafka does not have.
+const (
+	DeleteFinished  = "runnel.delete.finished"
+	MaxBacklogBytes = "runnel.max.backlog.bytes"
+)
 
 // finishedSegmentBytes is the default of segment.bytes with DeleteFinished. Space is freed by segments.
 const finishedSegmentBytes = 64 << 20
@@ -51,6 +55,13 @@ const finishedSegmentBytes = 64 << 20
 const (
 	finishedSegmentsPerDisk = 32
 	leastFinishedSegment    = 1 << 20
+)
+
+// With MaxBacklogBytes too, a segment is a part of the bound, but not below leastBoundedSegment. The files then hold the backlog, the
+// finished start of its first segment, and what has been finished since the last roll has woken the cleaner.
+const (
+	segmentsPerBound    = 2
+	leastBoundedSegment = 256 << 10
 )
 
 // logSettings returns the settings for a topic's logs. With DeleteFinished, it lowers the default segment size on a small disk, for two
@@ -150,6 +161,8 @@ func ParseConfig(m map[string]string) (Config, error) {
 				errs = append(errs, fmt.Errorf("%w: %s=%s is neither true nor false",
 					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}
+		case MaxBacklogBytes:
+			c.MaxBacklogBytes = max(number(-1, math.MaxInt64), 0)
 		case "cleanup.policy":
 			c.Delete, c.Compact = false, false
 			for policy := range strings.SplitSeq(v, ",") {
@@ -173,6 +186,12 @@ func ParseConfig(m map[string]string) (Config, error) {
 	}
 	if _, given := m["segment.bytes"]; c.DeleteFinished && !given {
 		c.SegmentBytes = finishedSegmentBytes
+		if c.MaxBacklogBytes > 0 {
+			c.SegmentBytes = min(c.SegmentBytes, max(c.MaxBacklogBytes/segmentsPerBound, leastBoundedSegment))
+		}
+	}
+	if c.Compact && c.MaxBacklogBytes > 0 {
+		errs = append(errs, fmt.Errorf("%w: a compacted topic cannot have MaxBacklogBytes (%s)", kafka.ErrInvalidConfig, MaxBacklogBytes))
 	}
 	if c.Compact {
 		// Records older than MaxLag must be in a sealed segment, or they cannot be compacted.

@@ -110,6 +110,7 @@ func (ct *Catalog) withdraw(t *Topic) []*Partition {
 	t.deleted.Store(true)
 	ct.unregister(t)
 	ct.notifyTopicChanged(t.Name())
+	t.outdateBound() // for the calls that wait for room
 	partitions := t.loadedPartitions()
 	for _, p := range partitions {
 		p.abandon()

@@ -55,7 +55,7 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, datadir.FileBallast),
 		NeedsRecovery: b.repair.retrier.request, Corrupt: o.metaCorrupt, Journal: b.journal, CacheID: o.FS.CacheID(dir),
-		Recorder: b.storeRecorder(), IsCache: b.IsCache(),
+		Recorder: b.storeRecorder(), IsCache: b.IsCache(), OffsetChanged: b.noteOffsetChange,
 	})
 	if err != nil {
 		return nil, err

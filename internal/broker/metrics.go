@@ -28,6 +28,17 @@ func (t *Topic) EstimateLag(n int32, from int64) (records, oldest int64, err err
 	return records, oldest, nil
 }
 
+// EstimateLagBytes estimates the size of the batches from an offset to the end of partition n; see log.Log.EstimateBacklogBytes. It
+// returns 0 where EstimateLag returns an error.
+func (t *Topic) EstimateLagBytes(n int32, from int64) int64 {
+	if p := t.UsedPartition(n); p != nil {
+		if summary, err := p.summary(); err == nil {
+			return summary.EstimateBacklogBytes(from)
+		}
+	}
+	return 0
+}
+
 func (h queueHost) Used(id meta.TopicID) (numbers []int32) {
 	if t := h.b.Catalog.TopicByID(id); t != nil {
 		for _, p := range t.UsedPartitions() {

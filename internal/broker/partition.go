@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/log"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -44,6 +45,7 @@ type Partition struct {
 	clean  cleanerState
 	gc     gcState
 	sketch sketchState
+	gates  atomic.Pointer[bound.Set] // nil until a record meets the topic's bound; see Gates
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
 	// hasJobs is set by NoteJobs.

@@ -22,6 +22,7 @@ type sketchState struct {
 // logSummary is what an open and an unloaded log can both tell without reading a file.
 type logSummary interface {
 	EstimateBacklog(from, to int64) (records, oldest int64)
+	EstimateBacklogBytes(from int64) int64
 	BatchBytes() int64
 	LastStableOffset() int64
 }

@@ -50,6 +50,7 @@ type Topic struct {
 	additions atomic.Pointer[[]meta.Addition]
 
 	partitions partitionTable
+	bound      topicBound
 }
 
 // topicConfig holds a topic's settings, both as given and parsed.
@@ -236,7 +237,7 @@ func (ct *Catalog) checkNewTopic(name string, s TopicSpec) error {
 	if _, err := ParseConfig(s.Config); err != nil {
 		return fmt.Errorf("topic %s: %w", name, err)
 	}
-	return nil
+	return ct.checkBound(name, s.Config)
 }
 
 // createTopic validates a new topic, stores it durably and registers it. Catalog.admin is held.
@@ -480,7 +481,7 @@ func (t *Topic) configWith(set map[string]string, unset []string) (map[string]st
 	if err := errors.Join(append(errs, err)...); err != nil {
 		return nil, fmt.Errorf("topic %s: %w", t.Name(), err)
 	}
-	return config, nil
+	return config, t.b.Catalog.checkBound(t.Name(), config)
 }
 
 // configure applies settings to the topic and its open logs.
@@ -498,6 +499,7 @@ func (t *Topic) configure(given map[string]string) error {
 		}
 		p.clean.markPending()
 	}
+	t.outdateBound()
 	return nil
 }
 

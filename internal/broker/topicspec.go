@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 )
@@ -67,7 +68,7 @@ func (ct *Catalog) EditTopic(name string, dryRun bool, edit func(s *TopicSpec) e
 		if _, err := ParseConfig(s.Config); err != nil {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
-		if err := checkPartitions(name, s.Partitions); err != nil || dryRun {
+		if err := cmp.Or(checkPartitions(name, s.Partitions), ct.checkBound(name, s.Config)); err != nil || dryRun {
 			return err
 		}
 		return ct.applySpec(t, s)

@@ -28,7 +28,7 @@ func (o *owner) takeOver(ctx context.Context) (stream.Producer, error) {
 			return nil, err
 		}
 	}
-	return o.host.client.NewProducer(ctx, o.transactionalConfig())
+	return o.host.client.NewProducer(o.termsAtBounds().Mark(ctx), o.transactionalConfig())
 }
 
 // loadPastHangingTxns ends the hanging transactions of earlier terms, and loads the state.

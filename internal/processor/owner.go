@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -87,6 +89,13 @@ func (o *owner) transactionalConfig() stream.ProducerConfig {
 		config.Interceptors[i] = outputInterceptor{interceptor, o.host.config.StateTopic()}
 	}
 	return config
+}
+
+// termsAtBounds exempts the topics in which the processor would wait for itself, and those for the records that it cannot handle.
+func (o *owner) termsAtBounds() bound.Terms {
+	config := &o.host.config
+	own := slices.AppendSeq([]string{config.StateTopic(), config.deadTopic(), config.lateTopic()}, maps.Keys(o.program.inputs))
+	return bound.Terms{OwnTopics: own, Patience: bound.LoopPatience}
 }
 
 // outputInterceptor keeps the records of the state topic from an interceptor, which could change them.

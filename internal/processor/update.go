@@ -77,9 +77,9 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 		case b.err == nil || !u.hasEffect: // it has seen changes that are undone
 		case b.outcome == stream.TxnUnknown:
 			return kafka.OutcomeUnknown(b.err)
-		case b.isRefused && b.calls > 1:
+		case (b.isRefused || errors.Is(b.err, stream.ErrFull)) && b.calls > 1: // the record may be another call's
 			isAlone = true
-		case b.isRefused, errors.Is(b.err, stream.ErrDiskFull), failures+1 >= maxUpdateTries:
+		case b.isRefused, fault.IsAny(b.err, stream.ErrDiskFull, stream.ErrFull), failures+1 >= maxUpdateTries:
 			return withoutEffect(b.err)
 		default:
 			failures++

@@ -65,6 +65,7 @@ func (p *partition) afterChange(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
 	q.ledger.Spend(ledger.JobCost)
 	p.MarkUnsaved()
+	q.gate.Changed()
 	if hasDied := q.totals.Count(old, job, e); hasDied {
 		q.ledger.Logger.Warn("record is dead", "queue", q.ledger.Name, "partition", p.TP, "offset", job.Offset, "id", job.ID,
 			"attempts", job.Attempts, "reason", job.Reason)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/wheel"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
@@ -53,6 +54,8 @@ type Options struct {
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
 	// HistoryGrew, if set, asks the host to check whether it is short of disk space. It runs with the queue locked. See package history.
 	HistoryGrew func() (isShort bool)
+	// CheckTopics, if set, returns an error if a queue must not work on one of the topics. It may run with the queue locked.
+	CheckTopics func(queue string, topics []string) error
 }
 
 // Coordinator holds the queues of an engine. All methods are safe for concurrent use.
@@ -65,6 +68,7 @@ type Coordinator struct {
 	cache   *records.Cache
 	undos   atomic.Pointer[func(*unwind.Pin) error] // see SetUndoProducer
 	starts  atomic.Pointer[func(*mail.Pin) error]   // see SetStartProducer
+	gates   atomic.Pointer[map[string]*bound.Set]   // by topic; see GatesOf. It is replaced under mu
 	admin   chans.Mutex                             // held to create, delete and close queues
 	mu      struct {
 		sync.Mutex
@@ -225,6 +229,7 @@ func (c *Coordinator) subscribe(q *Queue, topics []string) {
 	for _, topic := range topics {
 		c.mu.byTopic[topic] = append(c.othersOf(topic, q), q)
 	}
+	c.updateGates(topics)
 }
 
 // unsubscribe unsubscribes q from the notifications about the topics.
@@ -237,6 +242,7 @@ func (c *Coordinator) unsubscribe(q *Queue, topics []string) {
 			delete(c.mu.byTopic, topic)
 		}
 	}
+	c.updateGates(topics)
 }
 
 // othersOf returns a new list of a topic's queues, without those of q's name. c.mu is held.

@@ -47,7 +47,9 @@ func (q *Queue) round() (hasMembers bool) {
 	}
 
 	now := time.Now()
+	delivered := q.totals.Counts.Delivered
 	served.HandOut(now)
+	q.notePace(delivered, now)
 	hasMembers = q.ledger.IsOpen
 	q.ledger.Unlock()
 	served.Deliver(now.Sub(began))

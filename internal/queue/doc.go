@@ -26,6 +26,7 @@
 //	operator    Cancel, RunNow, Reschedule, Signal, Send, repairs and pauses, and the timeline for a caller
 //	wait        Wait, and its tickets; package stall notices that all workers wait
 //	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
+//	overload    how many more jobs fit under MaxOpenJobs and MaxWait; bounds.go joins it to the producers' gate
 //	query       Get and Scan; it has no state
 //	member      the callers that ask for jobs: receivers, pools, external workers and Kafka clients, with their requests and rates
 //	lease       the jobs in work: acknowledgements, deadlines, and a handler's transactions

@@ -79,7 +79,7 @@ func (q *Queue) joinExternal(in ExternalJoin) (*Member, error) {
 		return nil, err
 	}
 	defer q.ledger.Unlock()
-	if err := cmp.Or(q.ledger.CheckSettingsKnown(), q.checkRemovalsStored()); err != nil {
+	if err := cmp.Or(q.ledger.CheckSettingsKnown(), q.checkRemovalsStored(), q.coordinator.checkTopics(q.Name(), in.Topics)); err != nil {
 		return nil, err
 	}
 	known := q.ledger.Settings.Topics

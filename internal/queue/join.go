@@ -24,7 +24,7 @@ func (m *Member) Queue() *Queue { return m.queue }
 func (c *Coordinator) Join(
 	ctx context.Context, name string, settings meta.Queue, options member.Options,
 ) (m *Member, err error) {
-	if err := CheckName(name); err != nil {
+	if err := cmp.Or(CheckName(name), c.checkTopics(name, settings.Topics)); err != nil {
 		return nil, err
 	}
 
@@ -72,6 +72,7 @@ func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, erro
 		q.hasJobLogger = true
 	}
 	q.members.Configure(m, settings, options)
+	q.applyBounds()
 	q.members.Admit(m)
 
 	q.ledger.Begin()

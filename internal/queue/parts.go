@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ids"
@@ -35,6 +36,8 @@ func (q *Queue) addParts() {
 	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Kinds: q.kinds, Poison: &q.poison, Totals: &q.totals})
 	q.members = member.NewSet(q.ledger, core{q}, &q.leases, q.kinds, &q.poison)
 	q.throttle = intake.NewThrottle(q.wake, func() int64 { return c.limits().Credit })
+	q.gate = bound.NewGate(bound.Config{Measure: q.measureRoom, Logger: c.options.Logger})
+	q.isBounded.Store(q.bounds().AreSet())
 
 	q.Reader = query.New(q.ledger, core{q}, q.ids, q.copier)
 	q.Intake = intake.New(q.ledger, q.Reader, q.ids, intakeOf)
@@ -140,7 +143,7 @@ func (c core) AnnounceEnd(p *ledger.Partition, ended jobtable.Ended) {
 
 func (c core) NoteEntry()      { c.q.noteEntry() }
 func (c core) NoteExit()       { c.q.noteExit() }
-func (c core) NoteSettings()   { c.q.resumeAll() }
+func (c core) NoteSettings()   { c.q.noteSettings() }
 func (c core) NoteFreeWorker() { c.q.Waits.NoteFreeWorker() }
 
 // These implement query.Round.

@@ -49,6 +49,9 @@ func (q *Queue) restartPartitions(offsets map[kafka.TopicPartition]Start) error 
 	for tp := range offsets {
 		names = append(names, tp.Topic)
 	}
+	if err := q.coordinator.checkTopics(q.Name(), names); err != nil {
+		return err
+	}
 	q.members.EndSessions(names)
 	q.addTopics(names)
 	var partitions []*partition

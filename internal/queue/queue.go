@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/history"
@@ -17,6 +19,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/operator"
+	"github.com/runnelmq/runnel/internal/queue/overload"
 	"github.com/runnelmq/runnel/internal/queue/poison"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
@@ -36,7 +39,7 @@ type Queue struct {
 
 	coordinator *Coordinator
 	inbox       inbox
-	ledger      *ledger.Queue // its lock guards all below, except the throttle
+	ledger      *ledger.Queue // its lock guards all below, except the throttle, the gate and isBounded
 
 	// The other parts; see parts.go.
 	members  *member.Set
@@ -51,6 +54,11 @@ type Queue struct {
 	poison   poison.Candidates
 	totals   stats.Totals
 	throttle *intake.Throttle
+
+	// See bounds.go.
+	gate      *bound.Gate
+	isBounded atomic.Bool
+	pace      overload.Pace
 
 	hasJobLogger bool // ledger.Queue.Drops is the logger of package job
 	hasAllTables bool // see loadAllTables
@@ -154,7 +162,7 @@ func (q *Queue) edit(dryRun bool, edit func(*meta.Queue) error) error {
 
 	q.ledger.SetSettings(settings)
 	q.ledger.AreSettingsUnsaved = true
-	q.resumeAll()
+	q.noteSettings()
 	return nil
 }
 
@@ -184,6 +192,7 @@ func (q *Queue) stop(why error) error {
 	q.members.LeaveAll()
 	q.ledger.Stopped = why
 	q.Waits.Outdate()
+	q.gate.Outdate()
 	q.leases.NotePinChange()
 	q.ledger.Mu.Unlock()
 

@@ -23,9 +23,10 @@ func (q *Queue) partitions() []*partition {
 	return partitions
 }
 
-// resumeAll resumes all partitions. Call it when the settings have changed, since a new PerKey or a new window gives maintenance work to
-// do.
-func (q *Queue) resumeAll() {
+// noteSettings applies settings that have changed. It resumes all partitions, since a new PerKey or a new window gives maintenance work
+// to do.
+func (q *Queue) noteSettings() {
+	q.applyBounds()
 	for _, p := range q.partitions() {
 		p.resume()
 	}

@@ -58,6 +58,19 @@ func (a admin) checkConfig(c stream.TopicConfig) error {
 	return nil
 }
 
+// checkBound returns ErrUnsupported if c names a topic's bound, and the server is not a Runnel.
+func (a admin) checkBound(ctx context.Context, c stream.TopicConfig) error {
+	if _, isNamed := c.Config[broker.MaxBacklogBytes]; !isNamed && c.MaxBacklogBytes == 0 {
+		return nil
+	}
+	isRunnel, err := a.conn.isRunnel(ctx)
+	if err != nil || (isRunnel && a.client.elected == nil) {
+		return err
+	}
+	return fmt.Errorf("%w: Kafka cannot bound the backlog of a topic (MaxBacklogBytes, %s); only a queue can have bounds there",
+		kafka.ErrUnsupported, broker.MaxBacklogBytes)
+}
+
 // deletesFinished reports whether c asks for DeleteFinished, by its field or by its name.
 func deletesFinished(c stream.TopicConfig) bool {
 	given, _ := broker.ParseConfig(c.Config)
@@ -75,7 +88,7 @@ func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map
 	for name, n := range map[string]int64{
 		"segment.bytes": c.SegmentBytes, "retention.bytes": c.RetentionBytes,
 		"retention.ms": ceilMillis(c.Retention), "delete.retention.ms": ceilMillis(c.DeleteRetention),
-		"max.compaction.lag.ms": ceilMillis(c.MaxCompactionLag),
+		"max.compaction.lag.ms": ceilMillis(c.MaxCompactionLag), broker.MaxBacklogBytes: c.MaxBacklogBytes,
 	} {
 		if n != 0 {
 			m[name] = strconv.FormatInt(n, 10)
@@ -126,7 +139,7 @@ func (a admin) CreateTopic(ctx context.Context, name string, c stream.TopicConfi
 }
 
 func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
-	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name)); err != nil {
+	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name), a.checkBound(ctx, c)); err != nil {
 		return err
 	}
 	if err := a.negotiateTopic(ctx, name, c, mode); err != nil || mode == validate {
@@ -192,7 +205,7 @@ func (a admin) awaitPartitions(ctx context.Context, topic string, n int) error {
 func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfig) (stream.TopicChange, error) {
 	ctx = usercode.OrBackground(ctx)
 	var none stream.TopicChange
-	if err := a.checkConfig(c); err != nil {
+	if err := cmp.Or(a.checkConfig(c), a.checkBound(ctx, c)); err != nil {
 		return none, err
 	}
 	m, err := a.conn.lookup(ctx, partition(name, 0))
@@ -398,7 +411,7 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 		a.translateDeleteFinished(set, before)
 	}
 	want, err := a.wantedSettings(set, unset)
-	if err != nil {
+	if err := cmp.Or(err, a.checkBound(ctx, stream.TopicConfig{Config: set})); err != nil {
 		return err
 	}
 	return a.alterTopicSettings(ctx, topic, want)

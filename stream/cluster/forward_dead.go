@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -63,7 +64,7 @@ func (f *forwarder) storeDeadLetters(ctx context.Context, letters []stream.Recor
 		return nil, err
 	}
 	topic.AllowReserve()
-	p, err := f.engine.NewProducer(ctx, stream.ProducerConfig{
+	p, err := f.engine.NewProducer(bound.Exempt(ctx), stream.ProducerConfig{
 		Partitioner: stream.ManualPartitioner(), Acks: stream.AcksSynced, MaxMessageBytes: deadLetterBytes,
 	})
 	if err != nil {

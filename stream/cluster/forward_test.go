@@ -273,6 +273,28 @@ func TestForwardWaitsForAMissingRight(t *testing.T) {
 	})
 }
 
+// A forwarder is a reader for the bound of its topic. It waits while the receiver is full, which so fills the sender too.
+func TestForwardPassesBackpressureOn(t *testing.T) {
+	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
+		e := streamtest.New(t)
+		create(t, b.Engine, "t", 1)
+		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{MaxBacklogBytes: 1}))
+		b.forward(t, e, "t")
+		streamtest.Produce(t, e, "t", "a", "b") // the second waits until the first is forwarded
+		time.Sleep(time.Minute)
+
+		lift := streamtest.FillTopic(t, b.Engine, "t")
+		streamtest.Produce(t, e, "t", "c")
+		time.Sleep(time.Hour)
+		kit.Is(t, forwarderOf(e).LastError, stream.ErrFull)
+		_, err := newProducer(t, e, stream.ProducerConfig{FailWhenFull: true}).ProduceSync(t.Context(), &stream.Record{Topic: "t"})
+		kit.Says(t, err, stream.ErrFull, "runnel-forward")
+		lift()
+		kit.Eq(t, "dead letters", awaitForwarder(t, e, "no backlog", hasNoBacklog).Dead, 0)
+		streamtest.RequireValues(t, streamtest.ReadAll(t, b.Engine, "t"), "a", "b", "c")
+	})
+}
+
 func TestForwardDeadLetters(t *testing.T) {
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)

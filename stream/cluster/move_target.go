@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/tool/move"
@@ -36,7 +37,7 @@ type moveTarget struct {
 // OpenMove implements move.Opener.
 func (a admin) OpenMove(ctx context.Context, c stream.Compression) (move.Target, error) {
 	ctx = usercode.OrBackground(ctx)
-	p, err := a.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: moveID, Compression: c})
+	p, err := a.client.NewProducer(bound.Exempt(ctx), stream.ProducerConfig{TransactionalID: moveID, Compression: c})
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -25,7 +26,8 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 	cfg.Consumer.ManualCommit = true
 	cfg.Consumer.Isolation = stream.ReadCommitted
 
-	p, err := c.NewProducer(ctx, cfg.Producer)
+	terms := bound.Terms{OwnTopics: cfg.Consumer.Topics, Patience: bound.LoopPatience}
+	p, err := c.NewProducer(terms.Mark(ctx), cfg.Producer)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
@@ -42,6 +43,7 @@ type producer struct {
 	ended       chan struct{} // closed when Close has finished
 
 	partitionWarning client.PartitionWarning
+	bounds           bound.Caller
 
 	mu struct {
 		sync.Mutex
@@ -82,6 +84,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	}
 	p := &producer{client: c, config: producerDefaults(cfg), halts: client.Halts(ctx), ended: make(chan struct{})}
 	p.sender.producer = p
+	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback)
 	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}
 	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
 	p.mu.requests = map[int32][]*produceCall{}
@@ -138,7 +141,7 @@ type sender struct {
 func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	e := entry{ctx: ctx, callback: callback}
-	if _, _, err := s.buffer(r, &e, nil); err != nil {
+	if _, _, err := s.buffer(r, &e, nil, nil); err != nil {
 		s.producer.callbacks.Add(func() { s.producer.acknowledge(callback, stream.Result{Err: err}) })
 	}
 }
@@ -166,10 +169,11 @@ func (s sender) ProduceAll(
 
 	// A topic that cannot be loaded is waited for once, and not once for each of its records.
 	missing := map[string]error{}
+	var call bound.Scope
 	out = slices.Grow(out[:0], len(rs))[:len(rs)]
 	for i := range rs {
 		e := entry{ctx: ctx, awaited: true}
-		b, index, err := s.buffer(&rs[i], &e, missing)
+		b, index, err := s.buffer(&rs[i], &e, missing, &call)
 		out[i] = stream.Result{Err: err}
 		if err == nil && e.detached {
 			out[i].Receipt = e.receipt(b.topicPartition())
@@ -180,13 +184,15 @@ func (s sender) ProduceAll(
 
 	// The caller is about to wait and adds nothing more, so lingering would gain nothing.
 	p.stopLingering()
+	var abandonAt time.Time
 	for i, at := range slots {
-		if at.batch != nil {
-			if err := chans.Await(ctx, at.batch.done); err != nil {
-				out[i].Err = kafka.OutcomeUnknown(err)
-			} else {
-				out[i] = at.batch.result(at.index)
-			}
+		switch {
+		case at.batch == nil:
+		case chans.Await(ctx, at.batch.done) == nil:
+			out[i] = at.batch.result(at.index)
+		default:
+			abandonAt = cmp.Or(abandonAt, time.Now().Add(retryPatience))
+			out[i] = p.abandonedResult(ctx, at.batch, at.index, abandonAt)
 		}
 		p.acknowledge(nil, out[i])
 		first = cmp.Or(first, out[i].Err)
@@ -248,6 +254,7 @@ func (p *producer) Close(ctx context.Context) error {
 	p.mu.closed = true
 	p.mu.freed.Broadcast()
 	p.mu.Unlock()
+	p.bounds.Interrupt(kafka.ErrClosed)
 	var err error
 	switch {
 	case first:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
@@ -24,6 +25,9 @@ type producerBatch struct {
 	sealed       bool // it takes no further record
 	opened, sent time.Time
 	done         chan struct{}
+
+	ticket        bound.Ticket // of its records
+	behindRefusal error        // a bound has refused an earlier batch while this one was buffered
 
 	dropped map[int]error // entries that were taken out or refused, by index; nil for a duplicate
 	stored  storedCounts
@@ -49,6 +53,7 @@ type entry struct {
 	noAck               bool // AcksNone
 	awaited             bool // ProduceAll reports its outcome
 	detached            bool // ProduceAll has returned without waiting
+	hasPassedBound      bool // the client's gate has found room for it
 }
 
 // receipt returns the receipt of a record without an offset. Produce responses do not name the leader epoch.
@@ -71,15 +76,24 @@ func unlessCanceled(e *entry) (keep bool, err error) {
 	return false, kafka.ContextError(e.ctx)
 }
 
-// filter takes records out of a sealed batch. Those without an error are duplicates.
+// filter takes records out of a sealed batch, and may be called again. Those without an error are duplicates.
 func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
-	b.dropped = map[int]error{}
+	if b.dropped == nil {
+		b.dropped = map[int]error{}
+	}
+	var leaving []int // the numbers of those records in the builder
+	number := 0
 	for i := range b.entries {
+		if _, isGone := b.dropped[i]; isGone {
+			continue
+		}
 		if keep, err := decide(&b.entries[i]); !keep {
 			b.dropped[i] = err
+			leaving = append(leaving, number)
 		}
+		number++
 	}
-	if len(b.dropped) == 0 {
+	if len(leaving) == 0 {
 		return
 	}
 
@@ -88,7 +102,7 @@ func (b *producerBatch) filter(decide func(*entry) (keep bool, err error)) {
 	b.builder.Reset(nil)
 	var r batch.Record
 	for i := 0; it.Next(&r); i++ {
-		if _, dropped := b.dropped[i]; !dropped {
+		if _, isLeaving := slices.BinarySearch(leaving, i); !isLeaving {
 			b.builder.Append(r.Timestamp, r.Key, r.Value, r.AppendHeaders(nil))
 		}
 	}
@@ -124,6 +138,8 @@ func (p *producer) finish(b *producerBatch, err error) {
 	b.err = err
 	pp := b.partition
 	m := &p.mu.metrics
+	b.ticket.Settle()
+	pp.endHold(err)
 	pp.batches[0] = nil
 	pp.batches = pp.batches[1:]
 	pp.lastSize = len(b.entries)
@@ -150,7 +166,7 @@ func (p *producer) finish(b *producerBatch, err error) {
 	}
 
 	// A forwarder reports its errors itself. Other callers may end their contexts once b is done.
-	isTold := p.forwarding != nil || b.tellsCallersOfFence()
+	isTold := p.forwarding != nil || b.tellsCallers()
 
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
@@ -164,12 +180,12 @@ func (p *producer) finish(b *producerBatch, err error) {
 	p.mu.freed.Broadcast()
 }
 
-// tellsCallersOfFence reports whether the batch has failed with ErrFenced, and a waiting call returns that error for each of its
+// tellsCallers reports whether the batch has failed with ErrFenced or ErrFull, and a waiting call returns that error for each of its
 // records. The error is then not logged, because only the callers know whether it is a fault: the instances of a recurring job
-// fence each other at every tick.
-func (b *producerBatch) tellsCallersOfFence() bool {
+// fence each other at every tick, and a service may shed load.
+func (b *producerBatch) tellsCallers() bool {
 	hasNoCaller := func(e entry) bool { return !e.awaited || e.detached || e.ctx.Err() != nil }
-	return errors.Is(b.err, kafka.ErrFenced) && !slices.ContainsFunc(b.entries, hasNoCaller)
+	return isAny(b.err, kafka.ErrFenced, kafka.ErrFull) && !slices.ContainsFunc(b.entries, hasNoCaller)
 }
 
 // runCallbacks reports the outcomes of a batch's records from index next on.
@@ -196,11 +212,18 @@ func (p *producer) countFailures(b *producerBatch) {
 		if err == nil {
 			continue
 		}
-		p.mu.metrics.Failed++
+		p.countFailure(err)
 		if p.sequences != nil && b.dropped[i] == nil { // deduplicate has recorded the others, which may be resent by now
 			p.sequences.recordFailed(b.topicPartition(), b.entries[i].sequence, err)
 		} else if p.sequences == nil && b.txn != nil {
 			b.txn.recordFailed(err)
 		}
+	}
+}
+
+// countFailure counts a failed record, unless a bound has refused and counted it; p.mu is held.
+func (p *producer) countFailure(err error) {
+	if !errors.Is(err, kafka.ErrFull) {
+		p.mu.metrics.Failed++
 	}
 }

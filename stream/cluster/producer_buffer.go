@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
@@ -25,6 +26,7 @@ type partitionProducer struct {
 	spare    []byte           // the memory of an acknowledged batch
 	lastSize int              // its number of records
 	halted   error            // see client.WithHalt
+	hold     hold
 	// The goroutine that sends owns these.
 	id        producerID
 	hasHadID  bool      // see nextID
@@ -48,7 +50,7 @@ var errNilRecord = fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 
 // buffer completes e, and appends the record to a batch. It returns the batch and the entry's index in it.
 func (s sender) buffer(
-	record *stream.Record, e *entry, missing map[string]error,
+	record *stream.Record, e *entry, missing map[string]error, call *bound.Scope,
 ) (b *producerBatch, index int, err error) {
 	p := s.producer
 	if s.txn != nil {
@@ -63,6 +65,10 @@ func (s sender) buffer(
 		r.tp = partition(r.Topic, -1)
 		err = p.prepare(&r, e)
 	}
+	var ticket bound.Ticket
+	if err == nil {
+		ticket, err = s.passGates(&r, e, call)
+	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,7 +79,8 @@ func (s sender) buffer(
 	// A refused record counts like one that failed later: its transaction cannot commit, and higher sequences are
 	// blocked.
 	if err != nil {
-		p.mu.metrics.Failed++
+		ticket.Settle()
+		p.countFailure(err)
 		p.haltTopic(r.tp.Topic, err)
 		if s.txn != nil {
 			s.txn.recordFailed(err)
@@ -89,6 +96,7 @@ func (s sender) buffer(
 	b = s.batchFor(&r)
 	b.builder.Append(e.timestamp, r.Key, r.Value, r.headers)
 	b.entries = append(b.entries, *e)
+	b.ticket.Add(ticket)
 	added := b.builder.Len() - b.memory
 	p.mu.metrics.BufferBytes += int64(added)
 	b.memory += added

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
@@ -33,7 +34,7 @@ func (p *producer) drain(pp *partitionProducer) {
 		err := cmp.Or(p.checkNotHalted(pp.tp.Topic), pp.halted)
 		p.mu.Unlock()
 		if err == nil {
-			b.filter(unlessCanceled)
+			p.filterUnsent(b)
 			err = p.sendBatch(b)
 		}
 		p.mu.Lock()
@@ -71,6 +72,9 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	defer cancel()
 	b.sent = time.Now()
 	err := d.run(ctx)
+	if err == errAllCanceled {
+		return nil
+	}
 	if err == nil {
 		d.markAllWritten()
 		d.advance()
@@ -82,9 +86,10 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	}
 
 	// The broker might mistake the next batch for a retry of this one, so the next batch needs a new producer id or epoch.
+	// A refusal at a bound leaves the sequence unused, and can be frequent.
 	if b.txn != nil {
 		err = b.txn.batchFailed(ctx, err)
-	} else if d.data != nil || d.uncertain {
+	} else if (d.data != nil && !errors.Is(err, kafka.ErrFull)) || d.uncertain {
 		b.partition.id = noProducerID
 	}
 
@@ -107,7 +112,15 @@ type delivery struct {
 	uncertain     bool           // an attempt may have written them
 	recut         bool           // that attempt was of a larger piece
 	produceAnswer                // to the last attempt
+
+	// See awaitRoom.
+	refusals  int
+	heldSince time.Time
+	isExempt  bool
 }
+
+// errAllCanceled ends the delivery of a held batch that has no record left. Each has an error of its own.
+var errAllCanceled = errors.New("the contexts of all records have ended")
 
 // markWritten gives an entry the offset of the i-th record that was sent.
 func (d *delivery) markWritten(entry, i int) {
@@ -169,6 +182,14 @@ func (d *delivery) run(ctx context.Context) error {
 			return nil
 		case ctx.Err() != nil:
 			continue
+		case errors.Is(err, kafka.ErrFull):
+			if err := d.awaitRoom(ctx, err); err != nil {
+				return err
+			}
+			if d.records.Count() == 0 {
+				return errAllCanceled
+			}
+			pause = 0
 		case errors.Is(err, kerr.KafkaStorageError): // the only error that ProducerConfig.Retries is about
 			storageErrors++
 			pause = client.RetryBackoff.After(storageErrors)
@@ -193,6 +214,9 @@ func (d *delivery) run(ctx context.Context) error {
 			p.forwarding.onRetry(err)
 		}
 		chans.Sleep(ctx, pause)
+	}
+	if errors.Is(last, kafka.ErrFull) {
+		return fmt.Errorf("%w: %w", context.Cause(ctx), last)
 	}
 	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)
 }
@@ -247,7 +271,8 @@ func (d *delivery) attempt(ctx context.Context) error {
 
 	// Once a request has left, only a definite refusal shows that the batch is not in the log.
 	call := &produceCall{
-		tp: tp, topic: t.version(), data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, done: make(chan struct{}),
+		tp: tp, topic: t.version(), data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, isExempt: d.isExempt,
+		done: make(chan struct{}),
 	}
 	d.leader = m.leader(tp)
 	sent, err := p.submit(ctx, d.leader, call)
@@ -263,7 +288,7 @@ func (d *delivery) attempt(ctx context.Context) error {
 // returns that code if it is replaced after the append.
 func isRefusal(err error) bool {
 	return isUnwritable(err) || isStaleProducer(err) || isAny(err, errConnect, ErrAccessDenied, kafka.ErrUnknownTopic,
-		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kerr.NotEnoughReplicas,
+		kafka.ErrInvalidTopic, kafka.ErrCorrupt, kafka.ErrTxnAborted, kafka.ErrDiskFull, kafka.ErrFull, kerr.NotEnoughReplicas,
 		kerr.OutOfOrderSequenceNumber, kerr.ConcurrentTransactions, errTooLargeForLink, errNotSent)
 }
 
@@ -318,6 +343,7 @@ type produceCall struct {
 	topic    topicVersion
 	data     []byte
 	canBeCut bool // it fails with errTooLargeForLink if it exceeds the limit of the link
+	isExempt bool // see bound.Tag
 	done     chan struct{}
 	err      error
 	produceAnswer
@@ -413,9 +439,13 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 	for topic, ps := range byTopic(partitionsOf(calls)) {
 		t := kmsg.ProduceRequestTopic{Topic: topic}
 		for _, n := range ps {
-			data := calls[partition(topic, n)].data
-			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: n, Records: data})
-			size += len(data)
+			call := calls[partition(topic, n)]
+			entry := kmsg.ProduceRequestTopicPartition{Partition: n, Records: call.data}
+			if call.isExempt {
+				entry.UnknownTags.Set(bound.Tag, nil)
+			}
+			t.Partitions = append(t.Partitions, entry)
+			size += len(call.data)
 		}
 		req.Topics = append(req.Topics, t)
 	}
@@ -440,6 +470,9 @@ func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*pr
 				}
 				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
 				if full := diskFullError(r.ErrorCode, call.tp, r.ErrorMessage); full != nil && p.client.options.FullQueues {
+					call.err = full
+				}
+				if full := refusalOf(&r); full != nil {
 					call.err = full
 				}
 				close(call.done)

@@ -225,11 +225,14 @@ func roundError(ctx context.Context, err error) error {
 	if deadline, ok := ctx.Deadline(); ok && err != nil && !time.Now().Before(deadline) {
 		<-ctx.Done()
 	}
+	full, isFull := errors.AsType[*kafka.FullError](err)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, kafka.ErrOutcomeUnknown):
 		return kafka.OutcomeUnknown(roundError(ctx, kafka.Certain(err)))
+	case isFull:
+		return full
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case isAny(err, ErrAccessDenied):

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -24,6 +25,7 @@ type transaction struct {
 	ctx    context.Context // of its batches; Abort ends it
 	cancel context.CancelCauseFunc
 	onSend func() // is called before the application adds records or offsets
+	bounds bound.Scope
 
 	// The producer's lock guards these.
 	ending bool  // Commit has begun, so it accepts nothing more
@@ -51,6 +53,7 @@ func (p *producer) newTransaction() *transaction {
 		groups: map[string][]stream.TopicPartition{}, assigned: map[string]stream.Offsets{},
 	}
 	t.sender = sender{p, t}
+	t.bounds.IsTxn = true
 	t.outcome = new(txnOutcome)
 	t.ctx, t.cancel = context.WithCancelCause(p.ctx)
 	return t
@@ -484,6 +487,8 @@ func (t *transaction) Abort(ctx context.Context) error {
 	}
 
 	t.cancel(kafka.ErrTxnAborted)
+	t.producer.bounds.Interrupt(kafka.ErrTxnAborted)
+	defer t.producer.bounds.Resume(kafka.ErrTxnAborted)
 	if err := t.producer.awaitBatches(ctx); err != nil {
 		return err
 	}

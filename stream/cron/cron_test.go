@@ -190,6 +190,22 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
+// A full queue delays only its own jobs, whose ticks merge meanwhile.
+func TestFullQueue(t *testing.T) {
+	withBoth(t, func(r *rig, start func(...cron.Job) func()) {
+		streamtest.CreateTopic(r.t, r.eng, "other", 1)
+		start(hourly, cron.Job{Name: "other", Schedule: "@hourly", Topic: "other"})
+		time.Sleep(90 * time.Minute)
+		lift := streamtest.FillTopic(r.t, r.eng, "jobs")
+		time.Sleep(2 * time.Hour)
+		kit.Eq(r.t, "other jobs", r.count("other"), 3)
+		lift()
+		time.Sleep(time.Minute)
+		r.requireTicks("1 01:00, 1 03:00")
+		kit.Contains(r.t, r.log.String(), "is full")
+	})
+}
+
 func TestMissingTopicDelaysOnlyItsJob(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.start(hourly, cron.Job{Name: "other", Schedule: "@hourly", Topic: "later"})

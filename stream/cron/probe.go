@@ -17,6 +17,7 @@ type probe struct {
 
 // newProducer opens a producer, and notes which backend has answered.
 func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
+	config.FailWhenFull = true // a tick is tried again, as on a full disk, and later ticks merge with it meanwhile
 	return c.NewProducer(backend.WithProbe(ctx, func(finder backend.Finder) { p.found.Store(&finder) }), config)
 }
 

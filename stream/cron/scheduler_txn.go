@@ -87,7 +87,8 @@ func isConflict(err error) bool {
 
 // isAborted reports whether a transaction was aborted, and is worth retrying. That excludes causes that another attempt would meet again.
 func isAborted(err error) bool {
-	return errors.Is(err, stream.ErrTxnAborted) && !isAny(err, stream.ErrOutcomeUnknown, stream.ErrTimeout, stream.ErrRecordTooLarge)
+	isLasting := isAny(err, stream.ErrOutcomeUnknown, stream.ErrTimeout, stream.ErrRecordTooLarge, stream.ErrFull)
+	return errors.Is(err, stream.ErrTxnAborted) && !isLasting
 }
 
 // tryUpdate calls change, which may commit, with a producer and with a table that is up to date.

@@ -99,6 +99,7 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	c.Producer.TransactionalID = "_runnel.outbox." + c.Name
+	c.Producer.FailWhenFull = true // a transaction that waited would hold up the queues of its other topics
 	c.Producer.TransactionTimeout = cmp.Or(c.Producer.TransactionTimeout, client.OwnTransactionTimeout)
 	c.Producer.MaxMessageBytes = cmp.Or(c.Producer.MaxMessageBytes, client.DefaultMaxMessageBytes)
 	return c

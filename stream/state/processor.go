@@ -161,8 +161,8 @@ func (p *Processor) View(ctx context.Context, fn func(v *View) error) error {
 // if the transaction is aborted, fn runs again. No handler runs while fn does, so fn should not wait for anything.
 //
 // After an error, fn has had no effect, unless the error matches stream.ErrOutcomeUnknown. That happens if ctx ends during the commit, or
-// the instance loses the log then. Other errors: ErrNotOwner; ErrDrained; the first error of the Tx; stream.ErrDiskFull; the error of a
-// record that its topic refuses; the error of the commit, once five commits in a row have failed.
+// the instance loses the log then. Other errors: ErrNotOwner; ErrDrained; the first error of the Tx; stream.ErrDiskFull or ErrFull;
+// the error of a record that its topic refuses; the error of the commit, once five commits in a row have failed.
 func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx *Tx) error) error {
 	if fn == nil {
 		return errNilFunction

@@ -267,7 +267,9 @@ func TestRebalanceAndEvictKafkaClients(t *testing.T) {
 func TestMixedGroupKeepsItsKafkaClient(t *testing.T) {
 	withKafka(t, func(f kafkaFixture) {
 		var losses atomic.Int32
-		countLoss := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { losses.Add(int32(len(partitions["in"]))) }
+		countLoss := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
+			losses.Add(int32(len(partitions["in"])))
+		}
 		f.member(kgo.OnPartitionsRevoked(countLoss), kgo.OnPartitionsLost(countLoss))
 		time.Sleep(20 * time.Second)
 

@@ -86,14 +86,18 @@ func (d *decoder) text(last string) string {
 	return string(p)
 }
 
-func (d *decoder) skipTags() {
+func (d *decoder) skipTags() { d.hasTag(0) }
+
+// hasTag skips the tagged fields, and reports whether one of them has the tag.
+func (d *decoder) hasTag(tag uint32) (has bool) {
 	if !d.flexible {
-		return
+		return false
 	}
 	for n := d.Uvarint(); n > 0 && d.Ok(); n-- {
-		d.Uvarint()
+		has = d.Uvarint() == tag || has
 		d.Span(int(d.Uvarint()))
 	}
+	return has
 }
 
 // encoder appends responses to a buffer.

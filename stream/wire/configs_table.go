@@ -62,7 +62,8 @@ var topicSettings = map[string]topicSetting{
 	"segment.index.bytes":       {anInt, fmt.Sprint(log.DefaultIndexBytes), "log.index.size.max.bytes", nil},
 	"segment.ms":                {aLong, fmt.Sprint(log.DefaultSegmentAge.Milliseconds()), "log.roll.ms", nil},
 
-	broker.DeleteFinished: {aBool, "false", "", nil},
+	broker.DeleteFinished:  {aBool, "false", "", nil},
+	broker.MaxBacklogBytes: {aLong, "-1", "", nil},
 
 	"compression.gzip.level": {anInt, "-1", "compression.gzip.level", numberIn(-1, 9)},
 	"compression.lz4.level":  {anInt, "9", "compression.lz4.level", numberIn(1, 17)},

@@ -21,6 +21,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/intercept"
 	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
@@ -69,6 +70,8 @@ type conn struct {
 	acker      acker
 	fetcher    fetcher
 	queueCalls *queueCalls // nil until the connection's first call of a full queue
+
+	refused map[*broker.Partition]batchID // the last batch that a bound has refused; see checkAfterRefusal
 
 	hasShareSessions bool // it has opened one, or taken one over
 

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -45,6 +46,7 @@ type producedBatch struct {
 	topic, index int    // its place in the response
 	records      []byte // aliases the request
 	jobs         int64  // records with an id or a due time, if the topic has a queue
+	isExempt     bool   // Runnel's client says that it must pass the bounds; see bound.Tag
 	// unsynced is the log, if the answer has to wait until that is durable up to end.
 	unsynced *broker.LogHandle
 	end      int64
@@ -102,8 +104,8 @@ func (p *produceCall) decode(h header, body []byte) error {
 			t.Partitions = append(t.Partitions, answer)
 			records := d.Span(d.length())
 			p.overhead -= len(records)
-			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: records})
-			d.skipTags()
+			isExempt := d.hasTag(bound.Tag)
+			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: records, isExempt: isExempt})
 		}
 		d.skipTags()
 	}
@@ -120,6 +122,7 @@ func (p *produceCall) fail(b *producedBatch, err error) {
 	a.BaseOffset = -1
 	a.LogAppendTime = -1
 	a.ErrorMessage = errorMessage(err)
+	tagRefusal(a, err)
 	switch {
 	case errors.Is(err, kafka.ErrConcurrentTxns) && p.version < 12: // older clients do not retry that code here
 		err = kerr.NotEnoughReplicas
@@ -142,6 +145,8 @@ func (c *conn) produce(h header, body []byte) error {
 		err := c.appendBatch(p, b)
 		if err != nil {
 			p.fail(b, err)
+		}
+		if err != nil && !errors.Is(err, kafka.ErrFull) { // to close the connection would drop the records for other topics too
 			failure = err
 		}
 		c.witnessBatch(p, b, err)
@@ -196,7 +201,15 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		}
 		c.txnJobs.add(call.txnID, p.Topic().Name(), b.jobs)
 	}
+	ticket, err := c.passBounds(b, p, f)
+	if errors.Is(err, kafka.ErrFull) && call.acks == 0 {
+		c.noteDropped(p.Topic(), b.records, err)
+	}
+	if err != nil {
+		return err
+	}
 	done, err := f.AppendAfterRestore(b.records)
+	ticket.Settle()
 	if err != nil {
 		return kafka.Storage(err)
 	}

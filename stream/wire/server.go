@@ -18,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
@@ -33,11 +34,12 @@ const (
 
 // Server answers Kafka clients from one engine. It is safe for concurrent use.
 type Server struct {
-	eng *stream.Engine
-	b   *broker.Broker
-	o   Options
-	log *slog.Logger
-	ln  net.Listener // nil without a port
+	eng   *stream.Engine
+	b     *broker.Broker
+	o     Options
+	log   *slog.Logger
+	drops *slog.Logger // log with a limit, for what each request can cause
+	ln    net.Listener // nil without a port
 
 	followsProgress bool // TransferTimeout is the default, which starts again with each transferStep
 
@@ -92,6 +94,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 		return nil, fmt.Errorf("%w: the engine is nil", kafka.ErrInvalidConfig)
 	}
 	s := &Server{eng: eng, b: internals.Broker(eng), log: internals.Broker(eng).Logger(), ln: ln}
+	s.drops = client.RateLimitedLogger(s.log)
 	s.followsProgress = o == nil || o.TransferTimeout == 0
 	if s.o, err = o.withDefaults(); err != nil {
 		return nil, err

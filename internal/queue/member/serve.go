@@ -16,7 +16,29 @@ import (
 // Served.Deliver.
 
 // BeginRound notes that a round has begun, so that a request that arrives from now on asks for another round.
-func (s *Set) BeginRound() { s.wakeAsked = false }
+func (s *Set) BeginRound() {
+	s.wakeAsked = false
+	s.hasIdled = false
+}
+
+// HasIdled reports whether a request has found no further job in this round.
+func (s *Set) HasIdled() bool { return s.hasIdled }
+
+// maxIdleJobs limits what one request counts in Idle, since a client may ask for any number.
+const maxIdleJobs = 10_000
+
+// Idle returns how many jobs the waiting requests could take now.
+func (s *Set) Idle() (jobs int64) {
+	if s.queue.Settings.Paused {
+		return 0
+	}
+	for _, r := range s.requests {
+		if !r.member.pacer.Next().After(s.queue.Now.Time) {
+			jobs += int64(min(r.max, maxIdleJobs))
+		}
+	}
+	return jobs
+}
 
 // HasRequests reports whether a request waits.
 func (s *Set) HasRequests() bool { return len(s.requests) > 0 }
@@ -57,6 +79,7 @@ func (s *Set) Serve(choose Chooser) (hasAttempts bool) {
 			isDrained := r.fill(choose)
 			if isDrained {
 				drained = r.member
+				s.hasIdled = true
 			}
 		}
 		if len(r.leases) == 0 {

@@ -52,6 +52,7 @@ type Set struct {
 	requests  []*Request // waiting, oldest first
 	serving   []*Request // their attempts are being committed
 	wakeAsked bool       // a round has been asked for since the last one began
+	hasIdled  bool       // see HasIdled
 	gatherer  gatherer
 }
 

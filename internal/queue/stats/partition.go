@@ -95,12 +95,7 @@ func Read(p *ledger.Partition, source Source, holdEnds HoldEnds) (d Partition, e
 func (d *Partition) HasTable() bool { return d.partition != nil }
 
 func countJobs(p *ledger.Partition, d *Partition) (err error) {
-	count := func(states ...jobtable.State) (n int64) {
-		for _, state := range states {
-			n += p.Table.Count(state.Index())
-		}
-		return n
-	}
+	count := func(states ...jobtable.State) int64 { return countIn(p, states...) }
 	d.Ready = count(rules.ReadyStates...) + count(jobtable.Unclassified)
 	d.PoisonCandidates = count(jobtable.PoisonCandidate)
 	d.Scheduled = count(jobtable.Scheduled)

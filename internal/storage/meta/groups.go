@@ -109,6 +109,7 @@ func (b *Batch) DeleteGroup(name string) {
 func (b *Batch) DeleteOffset(p PartitionID, group string) {
 	k := p.key(kindOffset, group)
 	b.delete(k)
+	b.deleted = append(b.deleted, p)
 	if b.s.knownDamage().covers(k) {
 		b.delete(olderKey(k)) // a repair must not bring it back
 	}

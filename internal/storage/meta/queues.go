@@ -40,6 +40,9 @@ type Queue struct {
 
 	HoldLateUndos bool `json:"holdLateUndos,omitempty"`
 
+	MaxOpenJobs int64         `json:"maxOpenJobs,omitempty"`
+	MaxWait     time.Duration `json:"maxWaitNs,omitempty"`
+
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
 	// Clock is what the queue knows of the wall clock; nil if it has never distrusted the wall clock.
@@ -73,6 +76,10 @@ var QueueSettings = []Setting{
 	{Name: "RatePerKey", Label: "Starts in a second for each key", Zero: "no limit", NotOnCluster: "do not look at keys"},
 	{Name: "KeepValues", Label: "Timelines keep values", Zero: "false", NotOnCluster: "keep no history"},
 	{Name: "HoldLateUndos", Label: "Late undos are held", Zero: "false", NotOnCluster: "have no undos"},
+	{Name: "MaxOpenJobs", Label: "Open jobs, at most", Zero: "no limit",
+		Key: "runnel.max.open.jobs", Max: math.MaxInt32, NotOnCluster: "have no bounds"},
+	{Name: "MaxWait", IsDuration: true, Label: "Wait of a new job, at most", Zero: "no limit",
+		Key: "runnel.max.wait.ms", Max: MaxMillis, NotOnCluster: "have no bounds"},
 }
 
 // A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,

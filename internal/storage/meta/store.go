@@ -33,6 +33,9 @@ type Options struct {
 	NeedsRecovery func()
 	// Corrupt is called once for each damaged place, from any goroutine and with locks held. It may be nil.
 	Corrupt func(*kafka.CorruptError)
+	// OffsetChanged is called after a batch has set or deleted a committed offset, or may have. It is called with the committer's locks
+	// held, and may be nil.
+	OffsetChanged func(p PartitionID, isDeleted bool)
 	// Origin is the directory that errors name, if Dir is a copy of it. Default: Dir.
 	Origin string
 	// CacheID is vfs.FS.CacheID of Origin, before the store is opened. It tells the death of a process from a power cut.
@@ -523,7 +526,8 @@ type Batch struct {
 	s *Store
 	b writeBatch // not bound to a database: the store may be reopened before the commit
 
-	offsets    []offsetKey // the committed offsets that it sets
+	offsets    []offsetKey   // the committed offsets that it sets
+	deleted    []PartitionID // where it deletes committed offsets
 	conditions []Condition
 	recording  recording
 }
@@ -533,7 +537,7 @@ func (s *Store) NewBatch() *Batch { return newBatch(s) }
 
 // Commit applies the batch; with sync it is durable when Commit returns nil.
 func (b *Batch) Commit(sync bool) error {
-	defer b.s.offsetIndex.written(b.offsets)
+	defer b.announceOffsets()
 	return b.s.write(func(db database) error {
 		b.s.guard.Load().conditions.add(b.conditions)
 		return b.s.apply(db, b, sync)
@@ -543,7 +547,7 @@ func (b *Batch) Commit(sync bool) error {
 // CommitNoWait is like Commit(true), but does not wait for the sync. When it returns no error, the batch is visible, and will be
 // durable before every batch that begins later. The same goroutine must then call wait, which waits for the sync.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
-	defer b.s.offsetIndex.written(b.offsets)
+	defer b.announceOffsets()
 	if err := b.s.pinDB(); err != nil {
 		return nil, err
 	}
@@ -558,6 +562,21 @@ func (b *Batch) CommitNoWait() (wait func() error, err error) {
 		defer b.s.unpinDB()
 		return b.s.writeError(b.b.SyncWait())
 	}, nil
+}
+
+// announceOffsets tells the index of offsets and Options.OffsetChanged what the batch may have changed.
+func (b *Batch) announceOffsets() {
+	b.s.offsetIndex.written(b.offsets)
+	changed := b.s.o.OffsetChanged
+	if changed == nil {
+		return
+	}
+	for _, key := range b.offsets {
+		changed(key.partition, false)
+	}
+	for _, p := range b.deleted {
+		changed(p, true)
+	}
 }
 
 func (b *Batch) set(k, v []byte)             { b.b.Set(k, v) }

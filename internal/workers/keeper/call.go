@@ -55,6 +55,8 @@ var calls = []reflect.Type{
 	// Release 6 has only those above.
 	reflect.TypeFor[timedCall](),
 	reflect.TypeFor[holdCall](),
+	// Release 7 has only those above.
+	reflect.TypeFor[roomCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }

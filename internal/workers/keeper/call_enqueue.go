@@ -21,7 +21,11 @@ type intake struct {
 
 // OpenIntake implements backend.Backend.
 func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (backend.Intake, error) {
-	return intake{c, queue}, c.checkCached(ctx, queue, topic, &checkTopicCall{topic: topic})
+	err := c.checkCached(ctx, queue, topic, &checkTopicCall{topic: topic})
+	if err == nil {
+		c.gateFor(queue, topic).noteEnqueue()
+	}
+	return intake{c, queue}, err
 }
 
 // checkAge is how long a client relies on the keeper's confirmation that a record may be produced. The client then asks again,

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
@@ -131,6 +132,7 @@ func sampleCalls() []call {
 		}}}},
 		&timedCall{time.Second, &countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}}},
 		&holdCall{worker: "w", number: 3},
+		&roomCall{"t", 2, bound.Reading{Room: -1, Full: kafka.FullError{Bound: "MaxWait", Limit: 3, Reader: "q", RetryAfter: 4}}},
 	}
 }
 

@@ -22,6 +22,7 @@ type Client struct {
 
 	checked      sync.Map // from a queue and a subject to the time.Time of checkCached
 	onePartition sync.Map // from a queue to the bool of its last announceCall
+	gates        gates
 }
 
 // NewClient returns a client whose calls fail with kafka.ErrTimeout once the keeper has been unreachable for timeout. A call that

@@ -87,6 +87,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
 		return nil, err
 	}
+	c.countWorker(&config, 1)
 	w.mu.leases = map[*heldJob]struct{}{}
 	w.mu.renewal.ring = func() { chans.Signal(w.renewNow) }
 	w.mu.expiry.ring = w.expireLeases
@@ -323,6 +324,7 @@ func (w *Worker) Close(ctx context.Context) error {
 	}
 	defer close(w.closed)
 	w.life.AwaitRuns()
+	w.client.countWorker(&w.config, -1)
 	_ = w.awaitState(context.Background(), func() bool { return w.mu.takes == 0 }) // giveUp has ended them
 	err := w.drain(w.life.Aborted, func(*heldJob) bool { return true })
 

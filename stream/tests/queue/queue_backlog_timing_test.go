@@ -12,6 +12,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -410,4 +411,50 @@ func BenchmarkQueueSteady(b *testing.B) {
 		stop()
 		kit.Eq(b, "accepted jobs", e.Metrics().Queues["q"].Accepted, sent.Load())
 	})
+}
+
+// BenchmarkQueueOverload offers a queue with a MaxWait of 1 s more jobs than its workers can do, for 10 s. A job sleeps for 50 ms. Each job
+// that was accepted must run once.
+func BenchmarkQueueOverload(b *testing.B) {
+	const workers, jobTime, duration = 64, 50 * time.Millisecond, 10 * time.Second
+	const capacity = int(workers * duration / jobTime)
+	for _, factor := range []int{2, 10} {
+		atSizes(b, fmt.Sprintf("load=%d/", factor), []int{factor * capacity}, func(b *testing.B, e *timedEngine, offered int) {
+			q := e.newQueue("q", stream.QueueConfig{MaxWait: time.Second})
+			var mu sync.Mutex
+			var waits []time.Duration
+			stop := q.start(func(_ context.Context, d *stream.Delivery) error {
+				mu.Lock()
+				waits = append(waits, time.Since(d.Timestamp))
+				mu.Unlock()
+				<-time.After(jobTime)
+				return nil
+			})
+			started := func() int {
+				mu.Lock()
+				defer mu.Unlock()
+				return len(waits)
+			}
+
+			p := rig.NewProducer(b, e.Engine, stream.ProducerConfig{FailWhenFull: true})
+			began := time.Now()
+			for n := range offered {
+				if early := time.Until(began.Add(duration / time.Duration(offered) * time.Duration(n))); early > 0 {
+					<-time.After(early)
+				}
+				p.Produce(b.Context(), &stream.Record{Topic: "q"}, func(stream.Receipt, error) {})
+			}
+			b.ReportMetric(float64(started())/float64(capacity), "of-capacity")
+			kit.Check(b, p.Close(b.Context()))
+			for m := e.Metrics().Queues["q"]; m.Ready+m.InWork > 0; m = e.Metrics().Queues["q"] {
+				<-time.After(jobTime)
+			}
+			stop()
+
+			kit.Eq(b, "jobs that ran or were refused", int64(started())+e.Metrics().Queues["q"].Refused, int64(offered))
+			slices.Sort(waits)
+			b.ReportMetric(inMillis(waits[len(waits)/2]), "ms-wait-p50")
+			b.ReportMetric(inMillis(waits[len(waits)*99/100]), "ms-wait-p99")
+		})
+	}
 }

@@ -1,0 +1,50 @@
+package keeper
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/bound"
+)
+
+// roomCall asks how many more jobs the queues of a topic take. On Kafka, a keeper knows only its own queue.
+type roomCall struct {
+	topic   string
+	refused int64 // records that the client has refused since its last call, for the keeper's metrics
+
+	reading bound.Reading
+}
+
+func (r *roomCall) arguments(c *codec) {
+	c.text(&r.topic)
+	number(c, &r.refused)
+	c.require(r.refused >= 0)
+}
+
+func (r *roomCall) results(c *codec) {
+	full := &r.reading.Full
+	number(c, &r.reading.Room)
+	c.text(&full.Bound)
+	number(c, &full.Limit)
+	c.text(&full.Reader)
+	number(c, &full.RetryAfter)
+}
+
+// roomCatchUp is how long a roomCall waits for the feed, so that it counts the jobs that the client has just stored.
+const roomCatchUp = 100 * time.Millisecond
+
+func (r *roomCall) serve(ctx context.Context, in *incoming) error {
+	q, err := in.queue()
+	if err != nil {
+		return err
+	}
+	q.Gate().CountRefused(r.refused)
+	gates := in.broker.QueueGates(r.topic)
+	if in.feed != nil && gates != nil {
+		brief, cancel := context.WithTimeout(ctx, roomCatchUp)
+		defer cancel()
+		_ = in.feed.CatchUp(brief) // the records that it has heard of count even without their copies
+	}
+	r.reading, err = gates.Read(ctx)
+	return err
+}

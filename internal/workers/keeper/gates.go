@@ -1,0 +1,205 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/bound"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// Jobs reach their topics without passing the keeper. So a client's producers meet the bounds of a queue at gates of their own, which ask
+// the keeper for its room. They ask only while they produce.
+const (
+	// boundedAge and unboundedAge are how long an answer is used, with and without a bound.
+	boundedAge   = 100 * time.Millisecond
+	unboundedAge = 10 * time.Second
+	// answerPatience is how long a producer waits for a new answer about a bound. It then goes by the last one, since Kafka takes records
+	// while the queue has no keeper.
+	answerPatience = 250 * time.Millisecond
+)
+
+// gates has the gates of the queues that a client has opened, or has enqueued into.
+type gates struct {
+	byTopic atomic.Pointer[map[string]topicGates] // it is replaced under mu
+	mu      sync.Mutex
+}
+
+// topicGates is the gates of one topic, by the names of their queues. It never changes.
+type topicGates struct {
+	remotes []*remoteGate
+	set     *bound.Set
+}
+
+func (g *gates) of(topic string) topicGates {
+	if byTopic := g.byTopic.Load(); byTopic != nil {
+		return (*byTopic)[topic]
+	}
+	return topicGates{}
+}
+
+// Gates returns the gates that a record for the topic must pass, or nil. isBounded says that a keeper has reported a bound for them. It
+// takes no lock, and c may be nil.
+func (c *Client) Gates(topic string) (_ *bound.Set, isBounded bool) {
+	if c == nil {
+		return nil, false
+	}
+	t := c.gates.of(topic)
+	return t.set, slices.ContainsFunc(t.remotes, func(r *remoteGate) bool { return r.isBounded.Load() })
+}
+
+// gateFor returns the gate of a queue in one of its topics, which it adds if the client has none.
+func (c *Client) gateFor(queue, topic string) *remoteGate {
+	byQueue := func(r *remoteGate, queue string) int { return strings.Compare(r.queue, queue) }
+	c.gates.mu.Lock()
+	defer c.gates.mu.Unlock()
+	remotes := c.gates.of(topic).remotes
+	i, exists := slices.BinarySearchFunc(remotes, queue, byQueue)
+	if exists {
+		return remotes[i]
+	}
+
+	added := &remoteGate{client: c, queue: queue, topic: topic}
+	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Logger: c.logger})
+	t := topicGates{remotes: slices.Insert(slices.Clone(remotes), i, added)}
+	var all []*bound.Gate
+	for _, r := range t.remotes {
+		all = append(all, r.gate)
+	}
+	t.set = bound.NewSet(all...)
+
+	byTopic := map[string]topicGates{}
+	if old := c.gates.byTopic.Load(); old != nil {
+		maps.Copy(byTopic, *old)
+	}
+	byTopic[topic] = t
+	c.gates.byTopic.Store(&byTopic)
+	return added
+}
+
+// remoteGate measures for one gate by asking the keeper. It asks only while the client uses the queue anyway, because on Kafka a call can
+// make the client the queue's keeper.
+type remoteGate struct {
+	client       *Client
+	queue, topic string
+	gate         *bound.Gate
+	isBounded    atomic.Bool // by the last answer
+
+	mu struct {
+		sync.Mutex
+		workers    int       // that have the queue open
+		enqueuedAt time.Time // of the last Jobs.Enqueue
+
+		last       bound.Reading
+		answeredAt time.Time     // zero if the next record should wait for an answer
+		isUnused   bool          // the gate has not got last yet
+		answered   chan struct{} // closed when the running call has ended; nil: none runs
+		reported   int64         // the refusals that the keeper has been told of
+	}
+}
+
+// addWorkers counts workers that open or close the queue. A new worker may have changed the bounds, so the next record waits for an
+// answer. That also lets a program meet them that enqueues one job and ends.
+func (r *remoteGate) addWorkers(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.workers += n
+	r.forget()
+}
+
+// noteEnqueue keeps the gate in use for a client that has not opened the queue.
+func (r *remoteGate) noteEnqueue() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.isInUse() {
+		r.forget()
+	}
+	r.mu.enqueuedAt = time.Now()
+}
+
+// isInUse needs mu. A call that waits for room is a use too.
+func (r *remoteGate) isInUse() bool {
+	return r.mu.workers > 0 || time.Since(r.mu.enqueuedAt) < checkAge || r.gate.Counts().Waiting > 0
+}
+
+// forget outdates the last answer. mu is held.
+func (r *remoteGate) forget() {
+	r.mu.answeredAt = time.Time{}
+	r.mu.isUnused = false
+	r.gate.Outdate()
+}
+
+// measure implements bound.Config.Measure. It never fails: without an answer, a queue that was full stays so, and any other has room.
+func (r *remoteGate) measure(ctx context.Context) (bound.Reading, error) {
+	if answered := r.askIfDue(); answered != nil {
+		chans.SleepUnless(ctx, answerPatience, answered)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	reading := r.mu.last
+	reading.HoldsFor = boundedAge
+	isRoomSpent := !r.mu.isUnused && reading.Room > 0
+	if !r.isBounded.Load() || isRoomSpent {
+		reading.Room = bound.Unlimited
+	}
+	r.mu.isUnused = false
+	return reading, nil
+}
+
+// askIfDue starts a call, unless one runs or the last answer still serves. It returns a channel if the producer should wait for the call.
+func (r *remoteGate) askIfDue() (answered <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.isInUse() {
+		r.isBounded.Store(false)
+		return nil
+	}
+	age, isBounded := time.Since(r.mu.answeredAt), r.isBounded.Load()
+	stillServes := (isBounded && r.mu.isUnused && age < boundedAge) || (!isBounded && age < unboundedAge)
+	if stillServes || r.mu.answered != nil {
+		return nil
+	}
+
+	r.mu.isUnused = false
+	r.mu.answered = make(chan struct{})
+	refused := r.gate.Counts().Refused
+	go r.ask(&roomCall{topic: r.topic, refused: refused - r.mu.reported})
+	r.mu.reported = refused
+	if isBounded || r.mu.answeredAt.IsZero() {
+		return r.mu.answered
+	}
+	return nil
+}
+
+// ask makes one call, which ends at the latest when the client closes.
+func (r *remoteGate) ask(request *roomCall) {
+	err := r.client.try(context.Background(), r.queue, request)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case err == nil:
+		r.mu.last = request.reading
+		r.mu.isUnused = true
+	case errors.Is(err, kafka.ErrUnsupported), errors.Is(err, kafka.ErrUnknownGroup): // an older keeper, or a deleted queue
+		r.mu.last = bound.Reading{}
+	}
+	r.mu.answeredAt = time.Now()
+	r.isBounded.Store(r.mu.last.Full.Bound != "")
+	close(r.mu.answered)
+	r.mu.answered = nil
+}
+
+// countWorker adds n workers to the gates of a queue's topics.
+func (c *Client) countWorker(config *stream.QueueConfig, n int) {
+	for _, topic := range config.Topics {
+		c.gateFor(config.Group, topic).addWorkers(n)
+	}
+}

@@ -1,0 +1,63 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/runnelmq/runnel/internal/bound"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// FullError says which bound has refused a record. It matches ErrFull. Its fields and methods are:
+//
+//	type FullError struct {
+//		Bound      string        // "MaxBacklogBytes", "MaxOpenJobs" or "MaxWait"
+//		Limit      int64         // the value of that setting, in bytes, jobs or nanoseconds
+//		Topic      string        // with Partition, what is full under MaxBacklogBytes; otherwise ""
+//		Partition  int32
+//		Reader     string        // the queue, or the slowest group, processor or forwarder; "" if the topic has none
+//		RetryAfter time.Duration // when there should be room at the queue's recent pace; 1 s where that is not known
+//	}
+//
+//	func (e *FullError) Error() string
+//	func (e *FullError) Unwrap() error // ErrFull
+type FullError = kafka.FullError
+
+// passBounds takes a record through the gates of its partition, and may wait for room. call is the scope of a ProduceAll, or nil. No lock
+// is held. Pass the ticket to holdTicket if the record is buffered, and otherwise settle it.
+func (p *producer) passBounds(
+	ctx context.Context, gates *bound.Set, pp *partitionProducer, r *Record, call *bound.Scope,
+) (bound.Ticket, error) {
+	scope := call
+	if tx := p.txn.Load(); tx != nil {
+		if err := tx.checkNotAborted(); err != nil { // the record would wait only to fail
+			return bound.Ticket{}, err
+		}
+		scope = &tx.bounds
+	}
+	ticket, err := p.bounds.Admit(ctx, gates, r.Topic, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
+	if err != nil && p.named != nil {
+		pp.mu.Lock()
+		defer pp.mu.Unlock()
+		p.accumulatorFor(pp)
+		p.markMissed(pp, r, err)
+	}
+	return ticket, err
+}
+
+// holdTicket keeps a record's ticket until the batches that are buffered now have been appended. pp.mu is held.
+func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
+	if ticket.IsZero() {
+		return
+	}
+	var newest *producerBatch
+	if a := pp.mu.acc; a != nil {
+		batches := a.newestBatches()
+		newest = cmp.Or(batches[2], batches[1]) // those in flight are in the log
+	}
+	if newest == nil {
+		ticket.Settle()
+	} else {
+		newest.ticket.Add(ticket)
+	}
+}

@@ -1,0 +1,65 @@
+package state_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
+)
+
+// A processor waits for a full output for as long as it takes, and neither loses a record nor makes it a dead letter. An Update that
+// writes there fails without an effect, and others go on.
+func TestFullOutput(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.ensure(out.Topic, stream.TopicConfig{})
+		in := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, rec record) error {
+				out.Produce(tx, rec.Key, fmt.Sprint(rec.Value.N))
+				return addToSum(ctx, tx, rec)
+			})
+		})
+		lift := streamtest.FillTopic(r, r.eng, out.Topic)
+		kit.Is(r, in.update(func(tx *state.Tx) {
+			sums.Put(tx, "refused", 1)
+			out.Produce(tx, "k", "refused")
+		}), stream.ErrFull)
+		r.send("a", 1)
+		r.send("a", 2)
+		kit.Advance(time.Hour)
+		r.wantOut()
+		kit.Contains(r, fmt.Sprint(kit.Must(r.client.Admin().Explain(r.Context(), "p"))(r)), "out-0 is full")
+		in.mustUpdate(func(tx *state.Tx) { sums.Put(tx, "b", 1) })
+
+		lift()
+		kit.Advance(time.Minute)
+		r.wantOut("1", "2")
+		in.wantSums("a:3 b:1")
+	})
+}
+
+// A processor's own input and state are never full for it, and its commits make room for others (C7).
+func TestProcessorWritesToItsFullInput(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.ensure(events.Topic, stream.TopicConfig{MaxBacklogBytes: 1})
+		again := state.Output[event]{Topic: events.Topic}
+		in := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, rec record) error {
+				if rec.Value.N > 1 {
+					again.Produce(tx, rec.Key, event{N: rec.Value.N - 1})
+				}
+				return addToSum(ctx, tx, rec)
+			})
+		})
+		r.settle()
+		streamtest.FillTopic(r, r.eng, stateTopic)
+		for range 3 {
+			r.send("a", 4)
+		}
+		kit.Advance(time.Second)
+		in.wantSums("a:30")
+	})
+}

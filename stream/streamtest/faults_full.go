@@ -1,0 +1,20 @@
+package streamtest
+
+import (
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// FillTopic makes a topic full until lift is called, or the engine is replaced, as if it had reached its bound or that of its queue. It
+// needs no bound and no records. Producers then wait, or get a stream.FullError with a RetryAfter of 1 s. Work that was accepted goes on,
+// and Kafka clients get KAFKA_STORAGE_ERROR.
+func FillTopic(t testing.TB, eng *stream.Engine, topic string) (lift func()) {
+	t.Helper()
+	found, err := internals.Broker(eng).Catalog.Topic(topic)
+	if err != nil {
+		t.Fatalf("streamtest: cannot fill the topic: %v", err)
+	}
+	return found.Fill()
+}

@@ -1,0 +1,87 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/runnelmq/runnel/internal/bound"
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/batch"
+)
+
+// A request never waits for room. It would hold up the later requests of its connection, among them the commits that make room.
+
+// batchID names an idempotent producer's batch within its partition.
+type batchID struct {
+	producer int64
+	epoch    int16
+	sequence int32
+}
+
+func idOf(bt batch.Batch) batchID {
+	return batchID{bt.ProducerID(), bt.ProducerEpoch(), bt.BaseSequence()}
+}
+
+// passBounds takes a batch through the gates of its partition. The caller settles the ticket after the append.
+func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHandle) (bound.Ticket, error) {
+	bt := batch.Batch(b.records)
+	if err := c.checkAfterRefusal(p, f, bt); err != nil {
+		return bound.Ticket{}, err
+	}
+	gates := p.Gates()
+	if gates == nil {
+		return bound.Ticket{}, nil
+	}
+	load := bound.Load{Records: int64(bt.Count()), Bytes: int64(len(bt))}
+	if ticket, ok := gates.Take(load); ok {
+		return ticket, nil
+	}
+
+	// The log answers a duplicate and a wrong sequence, without growing. A transaction is checked only at its first batch in the topic.
+	if b.isExempt || !f.IsNext(bt) || (bt.Transactional() && p.Topic().HasOpenTxn(bt.ProducerID())) {
+		return gates.Force(load), nil
+	}
+	ticket, err := gates.Try(c.ctx, load)
+	if err != nil && bt.ProducerID() >= 0 {
+		if c.refused == nil {
+			c.refused = map[*broker.Partition]batchID{}
+		}
+		c.refused[p] = idOf(bt)
+	}
+	return ticket, err
+}
+
+// checkAfterRefusal keeps a batch from overtaking the refused one that its producer has sent before it. The log does that too, but only
+// for a producer that it knows: it accepts any sequence in a producer's first batch.
+func (c *conn) checkAfterRefusal(p *broker.Partition, f *broker.LogHandle, bt batch.Batch) error {
+	refused, wasRefused := c.refused[p]
+	if !wasRefused {
+		return nil
+	}
+	id := idOf(bt)
+	if id.producer == refused.producer && id.epoch == refused.epoch && id.sequence > refused.sequence && f.IsNext(bt) {
+		return fmt.Errorf("%w: producer %d sent sequence %d, and %d was refused", kafka.ErrOutOfOrderSequence,
+			id.producer, id.sequence, refused.sequence)
+	}
+	if id.producer != refused.producer || id.epoch != refused.epoch || id.sequence == refused.sequence {
+		delete(c.refused, p)
+	}
+	return nil
+}
+
+// noteDropped counts and logs a batch with acks=0 that a bound has refused, since its client hears nothing.
+func (c *conn) noteDropped(t *broker.Topic, bt batch.Batch, full error) {
+	t.CountDropped(int64(bt.Count()))
+	c.drops.Warn("dropped records of a producer with acks=0", "client", kafka.Printable(c.clientID), "topic", t.Name(),
+		"records", bt.Count(), "error", full)
+}
+
+// tagRefusal lets Runnel's own client tell a bound from a storage error, which has the same code.
+func tagRefusal(answer *kmsg.ProduceResponseTopicPartition, err error) {
+	if full, ok := errors.AsType[*kafka.FullError](err); ok {
+		answer.UnknownTags.Set(bound.Tag, bound.EncodeRefusal(full))
+	}
+}
