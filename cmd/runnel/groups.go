@@ -73,9 +73,9 @@ func groupsList(a *app) *cobra.Command {
 	c := dirCommand("list", "List consumer groups, with their lag and the age of the oldest record in it",
 		"runnel groups ./data",
 		func(dir string) error {
-			table := a.out.table("GROUP", "STATE", "MEMBERS", "LAG", "OLDEST")
+			table := a.out.table("GROUP", "STATE", "MEMBERS", "LAG", "OLDEST", "LAG-SIZE")
 			return list(a, dir, ops.DescribeGroups, req, "consumer groups", func(g ops.Group) error {
-				return table.row(g, g.Group, g.State, len(g.Members), g.Lag, notation.FormatAge(g.LagMillis))
+				return table.row(g, g.Group, g.State, len(g.Members), g.Lag, notation.FormatAge(g.LagMillis), optional(g.LagBytes, formatSize))
 			})
 		})
 	consumerGroups.flag(c, &req.Group, false)
@@ -111,14 +111,15 @@ func (a *app) lagRows() func(ops.Group) error {
 		Group ops.Text `json:"group"`
 		ops.GroupPartition
 	}
-	table := a.out.table("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "OLDEST", "CONSUMER-ID")
+	table := a.out.table("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "OLDEST", "CONSUMER-ID", "LAG-SIZE")
 	return func(g ops.Group) (err error) {
 		if len(g.Partitions) == 0 {
 			a.out.Notef("%s has no assigned partitions and no committed offsets", notation.Escape(string(g.Group)))
 		}
 		for _, p := range g.Partitions {
 			err = table.row(row{g.Group, p},
-				g.Group, p.Topic, p.Partition, p.Committed, p.End, p.Lag, notation.FormatAge(p.LagMillis), p.Member)
+				g.Group, p.Topic, p.Partition, p.Committed, p.End, p.Lag, notation.FormatAge(p.LagMillis), p.Member,
+				optional(p.LagBytes, formatSize))
 		}
 		return err
 	}

@@ -33,7 +33,8 @@ func (l Limits) finalSettings(source map[string]string) map[string]string {
 	settings := maps.Clone(keepAll)
 	settings["max.message.bytes"] = strconv.Itoa(cmp.Or(l.MessageBytes, broker.DefaultMaxMessageBytes))
 	maps.Copy(settings, source)
-	delete(settings, broker.DeleteFinished) // Kafka does not know it
+	delete(settings, broker.DeleteFinished) // Kafka knows neither
+	delete(settings, broker.MaxBacklogBytes)
 	// Kafka refuses segments below 1 MiB, and a batch that is larger than a segment.
 	limit, _ := strconv.Atoi(settings["max.message.bytes"])
 	raise(settings, "segment.bytes", max(limit, 1<<20))
@@ -161,6 +162,10 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*shar
 		} else if config.DeleteFinished {
 			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",
 				source.Name, broker.DeleteFinished)
+		}
+		if config.MaxBacklogBytes > 0 {
+			r.notef("topic %s: Kafka has no %s, so the topic is never full there; only retention limits its size",
+				source.Name, broker.MaxBacklogBytes)
 		}
 		topics = append(topics, t)
 	}

@@ -71,8 +71,9 @@ func groupNames(ctx context.Context, b backendClient, req GroupRequest, out Out[
 type Group struct {
 	Group      Text             `json:"group"`
 	State      string           `json:"state"`
-	Lag        *int64           `json:"lag"`    // records; nil if that of a partition is unknown
-	LagMillis  int64            `json:"lag_ms"` // age of the oldest of them
+	Lag        *int64           `json:"lag"`       // records; nil if that of a partition is unknown
+	LagMillis  int64            `json:"lag_ms"`    // age of the oldest of them
+	LagBytes   *int64           `json:"lag_bytes"` // their size; nil if it is unknown
 	Members    []Member         `json:"members"`
 	Partitions []GroupPartition `json:"partitions"`
 }
@@ -94,6 +95,7 @@ type GroupPartition struct {
 	End       *int64 `json:"end_offset"`     // nil, like Lag, if the log cannot be read
 	Lag       *int64 `json:"lag"`
 	LagMillis int64  `json:"lag_ms"`
+	LagBytes  *int64 `json:"lag_bytes"`
 	Member    Text   `json:"member,omitzero"`
 }
 
@@ -135,7 +137,7 @@ type groupView struct {
 func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) *groupView {
 	v := &groupView{
 		broker:    b,
-		group:     Group{Text(d.Group), d.State.String(), new(int64), 0, []Member{}, []GroupPartition{}},
+		group:     Group{Text(d.Group), d.State.String(), new(int64), 0, new(int64), []Member{}, []GroupPartition{}},
 		committed: map[*broker.Partition]int64{},
 		owners:    map[stream.TopicPartition]Text{},
 	}
@@ -180,12 +182,14 @@ func (v *groupView) addRows(ctx context.Context, ps []*broker.Partition, failed 
 		lag, err := lagFrom(v.broker, p, offset)
 		if err == nil {
 			row.Lag, row.LagMillis = &lag.Records, lag.Time.Milliseconds()
+			row.LagBytes = new(lagBytesFrom(p, offset))
 		} else {
-			g.Lag = nil
+			g.Lag, g.LagBytes = nil, nil
 			failed.add(err)
 		}
 		if g.Lag != nil {
 			*g.Lag += *row.Lag
+			*g.LagBytes += *row.LagBytes
 		}
 		g.LagMillis = max(g.LagMillis, row.LagMillis)
 		g.Partitions = append(g.Partitions, row)
@@ -225,6 +229,15 @@ func lagFrom(b *broker.Broker, p *broker.Partition, offset int64) (stream.Lag, e
 		return stream.Lag{}, err
 	}
 	return stream.Lag{Records: records, Time: max(0, kafka.Elapsed(oldest, b.NowMillis()))}, nil
+}
+
+// lagBytesFrom returns the size of that lag, once lagFrom has succeeded.
+func lagBytesFrom(p *broker.Partition, offset int64) int64 {
+	handle, err := p.Log()
+	if err != nil {
+		return 0
+	}
+	return handle.BacklogBytes(offset)
 }
 
 // Explanation says why records of a partition are or are not being delivered.

@@ -65,6 +65,7 @@ type GroupSummary struct {
 	Members   int      `json:"members"`
 	Lag       int64    `json:"lag"`
 	LagMillis int64    `json:"lag_ms"`
+	LagBytes  int64    `json:"lag_bytes"`
 }
 
 // QueueSummary is stream.QueueMetrics.
@@ -109,7 +110,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 	for _, name := range slices.Sorted(maps.Keys(m.Groups)) {
 		g := m.Groups[name]
 		topics := slices.Sorted(maps.Keys(g.Topics))
-		o.Groups = append(o.Groups, GroupSummary{Text(name), topics, g.Members, g.Lag, g.LagTime.Milliseconds()})
+		o.Groups = append(o.Groups, GroupSummary{Text(name), topics, g.Members, g.Lag, g.LagTime.Milliseconds(), g.LagBytes})
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Queues)) {
 		info, err := b.PeekQueue(ctx, name)

@@ -58,6 +58,7 @@ func (req PerfRequest) producerConfig() stream.ProducerConfig {
 		TransactionalID: string(req.TransactionalID), BufferMemory: t.BufferMemory, CompressionLevel: t.CompressionLevel,
 		DeliveryTimeout: t.DeliveryTimeout, MaxBlock: t.MaxBlock, MaxInFlight: t.MaxInFlight, Retries: t.Retries,
 		MaxMessageBytes: cmp.Or(t.MaxMessageBytes, max(req.largestValue(), req.BatchSize, 1<<20)+1<<10),
+		FailWhenFull:    true, // no reader may be running
 	}
 	if req.TransactionalID != "" {
 		config.TransactionTimeout = t.TransactionTimeout

@@ -85,6 +85,8 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 		Partitioner: givenOrKey{byKey}, Compression: req.Compression,
 		MaxMessageBytes: t.MaxMessageBytes(), BufferMemory: 32<<20 + int64(t.MaxMessageBytes()),
 		Linger: time.Second, // full batches; ProduceAll sends the rest at once
+		// No reader may be running, and the error tells how to continue.
+		FailWhenFull: true,
 	})
 	if err != nil {
 		return err

@@ -61,6 +61,7 @@ var errorKinds = map[string]error{
 	"canceled":        context.Canceled,
 	"closed":          stream.ErrClosed,
 	"corrupt":         stream.ErrCorrupt,
+	"full":            stream.ErrFull,
 	"disk_full":       stream.ErrDiskFull,
 	"invalid_config":  stream.ErrInvalidConfig,
 	"invalid_group":   stream.ErrInvalidGroup,

@@ -66,6 +66,8 @@ type QueueSettings struct {
 	RatePerKey    float64 `json:"rate_per_key,omitzero"`
 	KeepValues    bool    `json:"keep_values,omitzero"`
 	HoldLateUndos bool    `json:"hold_late_undos,omitzero"`
+	MaxOpenJobs   int     `json:"max_open_jobs,omitzero"`
+	MaxWaitMillis int64   `json:"max_wait_ms,omitzero"`
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {

@@ -250,7 +250,7 @@ func runSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[
 	if err != nil {
 		return err
 	}
-	producer, err := b.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: givenOrKey{stream.KeyPartitioner()}})
+	producer, err := b.client.NewProducer(ctx, stream.ProducerConfig{Partitioner: givenOrKey{stream.KeyPartitioner()}, FailWhenFull: true})
 	if err != nil {
 		return err
 	}

@@ -128,6 +128,9 @@ func settingsOf(t ops.Topic) (settings []setting) {
 			{"Segment size", formatSize(cmp.Or(t.FittedSegmentBytes, c.SegmentBytes))},
 			{"Largest batch", formatSize(int64(c.MaxMessageBytes))},
 		}
+		if c.MaxBacklogBytes > 0 {
+			settings = append(settings, setting{"A partition is full at a backlog of", formatSize(c.MaxBacklogBytes)})
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
 		settings = append(settings, setting{name, t.Config[name]})

@@ -214,6 +214,17 @@ func TestLostTombstone(t *testing.T) {
 	})
 }
 
+// The bound of a topic stays behind, and the report says so.
+func TestBoundIsNotMoved(t *testing.T) {
+	withPair(t, func(p *pair) {
+		p.write("a", "b")
+		kit.Check(p, p.src.Admin().AlterTopic(p.ctx, "t", map[string]string{"runnel.max.backlog.bytes": "1"}))
+		kit.Contains(p, strings.Join(p.finish().Notes, "\n"), "topic t", "never full")
+		p.requireSame(t0, 0, 0)
+		kit.Eq(p, "setting", kit.Must(p.dst.Admin().Topics(p.ctx, "t"))(p)[0].Config["runnel.max.backlog.bytes"], "")
+	})
+}
+
 // A power cut cannot take a record that has been copied.
 func TestCopiesOnlyDurableRecords(t *testing.T) {
 	withPair(t, func(p *pair) {
