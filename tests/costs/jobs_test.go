@@ -16,6 +16,7 @@ import (
 func init() {
 	features["a topic of 20 MB"] = topic
 	features["a queue of 20 000 jobs"] = queue
+	features["a full topic and a full queue"] = bounds
 	features["500 workflows"] = workflows
 	features["500 cron jobs"] = schedules
 }
@@ -74,6 +75,34 @@ func queue(s *scene) func(int) {
 	return func(i int) {
 		kit.Eq(s, "jobs done", done.Load(), int64(i))
 		kit.Must(chore.Enqueue(s.Context(), q, i, stream.JobID(fmt.Sprint("now ", i))))(s)
+	}
+}
+
+// bounds keeps a topic of 20 MB and a queue of 20 000 jobs full, with a call that waits at each. An event makes room for those calls.
+func bounds(s *scene) func(int) {
+	eng := s.open(stream.Options{CleanInterval: 10 * time.Minute})
+	ctx, admin := s.Context(), eng.Admin()
+	for _, topic := range []string{"t", "jobs"} {
+		kit.Check(s, admin.CreateTopic(ctx, topic, stream.TopicConfig{}))
+		s.fill(eng, topic, 20_000)
+	}
+	kit.Must(admin.EnsureTopic(ctx, "t", stream.TopicConfig{MaxBacklogBytes: 20e6}))(s)
+	q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, MaxOpenJobs: 20_000}))(s)
+	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{}))(s)
+	for _, topic := range []string{"t", "jobs"} {
+		record := stream.Record{Topic: topic, Value: s.noise(1000)}
+		streamtest.Go(s, func(ctx context.Context) (err error) {
+			for err == nil {
+				_, err = p.ProduceSync(ctx, &record)
+			}
+			return err
+		})
+	}
+	return func(i int) {
+		m := eng.Metrics()
+		kit.Eq(s, "calls that wait", m.ByTopic["t"].Blocked+m.Queues["q"].Blocked, 2)
+		kit.Check(s, admin.SetOffsets(ctx, "g", stream.Offsets{{Topic: "t"}: {Offset: int64(1000 + i)}}))
+		kit.Check(s, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(s)...))
 	}
 }
 

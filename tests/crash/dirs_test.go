@@ -151,6 +151,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithForward {
 			t.Run(version+"/"+oldForward, func(t *testing.T) { openOldForward(t, filepath.Join(home, oldForward)) })
 		}
+		if numberOfArchive(t, version) >= firstWithBounds {
+			t.Run(version+"/"+oldBounds, func(t *testing.T) { openOldBounds(t, filepath.Join(home, oldBounds)) })
+		}
 		if numberOfArchive(t, version) >= firstWithDeletions {
 			t.Run(version+"/"+oldDeletions, func(t *testing.T) { openOldDeletions(t, filepath.Join(home, oldDeletions)) })
 		}
@@ -341,6 +344,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldShardsDir(t, filepath.Join(home, oldShards))
 	makeOldForwardDir(t, filepath.Join(home, oldForward))
 	makeOldDeletionsDir(t, filepath.Join(home, oldDeletions))
+	makeOldBoundsDir(t, filepath.Join(home, oldBounds))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)
