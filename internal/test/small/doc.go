@@ -1,4 +1,4 @@
-// Package small holds the tests of packages that have only a few: stream/inspect, internal/base/callctx, and memstore and realkafka of internal/test.
+// Package small holds the tests of packages that have only a few, such as stream/inspect, internal/base/callctx and parts of examples.
 // Nothing imports it.
 //
 // Linking a test binary with the engine takes seconds, and these tests take milliseconds, so they share one.
