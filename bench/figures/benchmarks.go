@@ -69,6 +69,8 @@ func (b *benchmarks) show(benchmark, unit string) string {
 		return harness.PerRecord.Format(median * 1e6)
 	case strings.HasPrefix(unit, "MiB-"):
 		return fmt.Sprintf("%.1f MiB", median)
+	case strings.HasPrefix(unit, "of-"):
+		return fmt.Sprintf("%.2f", median)
 	case strings.HasSuffix(unit, "/s"):
 		return harness.Rate.Format(median)
 	}
@@ -96,6 +98,15 @@ func (b *benchmarks) backlogTable() string {
 	add("have one key", "the time to cancel them", "QueueHotKeyCancel/plain", "ms-cancel")
 	add("have ids and one key", "the time to cancel them", "QueueHotKeyCancel/ids", "ms-cancel")
 	add("have saved a step and sleep", "the heap", "SleepingWorkflows", "MiB-heap-more")
+	return table.Compact()
+}
+
+func (b *benchmarks) overloadTable() string {
+	table := harness.Table{Head: []string{"Offered, times the capacity", "Wait, p50", "Wait, p99", "Share of the capacity that is used"}}
+	for _, factor := range []string{"2", "10"} {
+		show := func(unit string) string { return b.show("QueueOverload/load="+factor, unit) }
+		table.Add(factor, show("ms-wait-p50"), show("ms-wait-p99"), show("of-capacity"))
+	}
 	return table.Compact()
 }
 

@@ -152,6 +152,7 @@ func (p plan) tables(results string) (map[string]string, error) {
 	}
 	maps.Copy(tables, ofParts)
 	tables["backlogs"] = benchmarks.backlogTable()
+	tables["overload"] = benchmarks.overloadTable()
 	tables["tracing"] = benchmarks.tracingTable()
 	tables["testing"] = benchmarks.testingTable()
 	return tables, benchmarks.missing

@@ -143,6 +143,10 @@ func (p plan) measurements(root, programs string) []step {
 			benchmark("queue", "-test.benchtime", "1x", "-backlog", size("1000000", "1000"),
 				"-test.bench", backlogBenchmarks(size("1M", "10k"))),
 		)},
+		{"stream/tests/queue", "overload" + benchmarkSuffix, slices.Concat(
+			[]string{onExt4, size("2", "1"), "env", "-u", "GOTMPDIR"},
+			benchmark("queue", "-test.benchtime", "1x", "-test.bench", "QueueOverload", "-test.count", size("3", "1")),
+		)},
 		{peersDir, clientFile, slices.Concat(peers, []string{"-run", rows.Clients, "-rounds", size("7", "1")})},
 		{"stream/otel", "tracing" + benchmarkSuffix, benchmark("otel",
 			"-test.bench", "Overhead", "-test.benchtime", size("100000x", "100x"), "-test.count", size("3", "1"))},

@@ -35,6 +35,7 @@ const (
 	BinaryBytes   Metric = "binary_bytes"
 	Modules       Metric = "modules"
 	Memory        Metric = "memory_bytes"
+	DiskBytes     Metric = "disk_bytes" // the blocks of a directory
 	Heap          Metric = "live_heap_bytes"
 	OpenFiles     Metric = "open_files"
 	DiskFiles     Metric = "files_on_disk"
@@ -114,6 +115,7 @@ var Columns = []Column{
 	{BinaryBytes, "Stripped binary"},
 	{Modules, "Modules linked"},
 	{Memory, "Memory"},
+	{DiskBytes, "Disk"},
 	{Heap, "Live heap"},
 	{OpenFiles, "Open files"},
 	{DiskFiles, "Files on disk"},

@@ -86,3 +86,15 @@ func FreeSpace(dir string) (bytes int64, known bool) {
 	err := unix.Statfs(dir, &st)
 	return int64(st.Bavail) * int64(st.Bsize), err == nil
 }
+
+// DiskUse returns the bytes of the blocks that the files in and below dir take, also those that are only reserved.
+func DiskUse(dir string) (bytes int64) {
+	_ = filepath.WalkDir(dir, func(name string, _ os.DirEntry, _ error) error {
+		var st unix.Stat_t
+		if unix.Lstat(name, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFREG {
+			bytes += st.Blocks * 512
+		}
+		return nil
+	})
+	return bytes
+}

@@ -15,3 +15,6 @@ func SyncFileSystem(string) error { return nil }
 
 // FreeSpace is not known here.
 func FreeSpace(string) (bytes int64, known bool) { return 0, false }
+
+// DiskUse is not known here.
+func DiskUse(string) (bytes int64) { return 0 }

@@ -48,7 +48,7 @@ func main() {
 }
 `
 
-// measureEmbedding returns the size of the stripped embedder, the modules linked into it, and its memory when idle.
+// measureEmbedding returns the size of the stripped embedder, the modules linked into it, and its memory and disk when idle.
 func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sample, error) {
 	data := filepath.Join(t.Dir, "embedder")
 	source, program := data+".go", data+".exe"
@@ -78,6 +78,9 @@ func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sampl
 		time.Sleep(t.Time)
 		if n := machine.Memory(cmd.Process.Pid); n > 0 {
 			s[harness.Memory] = float64(n)
+		}
+		if n := machine.DiskUse(data); n > 0 {
+			s[harness.DiskBytes] = float64(n)
 		}
 	})
 	return s, err

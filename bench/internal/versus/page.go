@@ -110,7 +110,7 @@ func ManualTables(files ManualRuns, flinkFile string) (map[string]string, error)
 		"clients":   clients.clientTable(),
 		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.P999, harness.CPUPerRecord, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
-		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory),
+		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory, harness.DiskBytes),
 		"speed":     readmeTable(&disk, &memory, &flink),
 	}, nil
 }
