@@ -149,7 +149,9 @@ func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, erro
 		if !p.putFast(done, pp, r, fn) {
 			err = p.bufferLocked(ctx, pp, r, batchEntry{fn: fn})
 		}
-		pp.holdTicket(ticket)
+		if !ticket.IsZero() {
+			pp.holdTicket(ticket)
+		}
 		pp.mu.Unlock()
 	}
 	if err != nil {

@@ -45,19 +45,45 @@ func (p *producer) passBounds(
 	return ticket, err
 }
 
-// holdTicket keeps a record's ticket until the batches that are buffered now have been appended. pp.mu is held.
-func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
-	if ticket.IsZero() {
-		return
+// maxReservedRecord is the size up to which a record may use the room that the open batch has reserved. It may be the first of the next
+// batch, so each batch reserves that much more.
+const maxReservedRecord = 4 << 10
+
+// usesReserve reports whether a record may skip passBounds, which would take a third of the time of a short one.
+func (p *producer) usesReserve(gates *bound.Set, pp *partitionProducer, r *Record, call *bound.Scope) bool {
+	if pp.reserved.Load() != gates || bound.LoadOf(r.Key, r.Value, r.Headers).Bytes > maxReservedRecord {
+		return false
 	}
+	if tx := p.txn.Load(); tx != nil {
+		return tx.bounds.HasPassed(r.Topic, gates)
+	}
+	return call == nil || call.HasPassed(r.Topic, gates)
+}
+
+// holdTicket keeps a record's ticket until the batches that are buffered now have been appended. While there is ample room, the open batch
+// also reserves that of its later records. The ticket is not zero, and pp.mu is held.
+func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
+	a := pp.mu.acc
 	var newest *producerBatch
-	if a := pp.mu.acc; a != nil {
+	if a != nil {
 		batches := a.newestBatches()
 		newest = cmp.Or(batches[2], batches[1]) // those in flight are in the log
 	}
 	if newest == nil {
 		ticket.Settle()
-	} else {
-		newest.ticket.Add(ticket)
+		return
+	}
+	newest.ticket.Add(ticket)
+	if newest == a.open && pp.reserved.Load() == nil {
+		rest := bound.Load{Records: int64(newest.maxRecords), Bytes: int64(newest.maxBytes + maxReservedRecord)}
+		pp.reserved.Store(newest.ticket.Reserve(rest))
+	}
+}
+
+// endReserve gives back the room that an open batch has not used, when it is closed. pp.mu is held.
+func (b *producerBatch) endReserve() {
+	if b.pp.reserved.Load() != nil {
+		b.pp.reserved.Store(nil)
+		b.ticket.Trim(bound.Load{Records: int64(b.b.Count()), Bytes: int64(b.b.Len())})
 	}
 }

@@ -22,7 +22,9 @@ import (
 type partitionProducer struct {
 	p       *broker.Partition
 	waiting atomic.Int32 // batches that are closed but not acknowledged
-	mu      struct {
+	// reserved is the gates in which the open batch has room for all its records, or nil; see holdTicket. It is set under mu.
+	reserved atomic.Pointer[bound.Set]
+	mu       struct {
 		sync.Mutex
 		acc    *accumulator // nil until a record is buffered
 		buf    []byte       // reused by appendDirect
@@ -95,7 +97,9 @@ func (p *producer) accumulatorFor(pp *partitionProducer) *accumulator {
 func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, ticket bound.Ticket) error {
 	pp.mu.Lock()
 	err := p.bufferLocked(ctx, pp, r, e)
-	pp.holdTicket(ticket)
+	if !ticket.IsZero() {
+		pp.holdTicket(ticket)
+	}
 	pp.mu.Unlock()
 	return err
 }
@@ -345,6 +349,7 @@ func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 func (a *accumulator) closeOpen() {
 	a.closed.push(a.open)
 	a.open.pp.waiting.Add(1)
+	a.open.endReserve()
 	a.open, a.due = nil, false
 }
 

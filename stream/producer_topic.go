@@ -79,7 +79,7 @@ func (p *producer) partitionFor(ctx context.Context, r *Record, call *bound.Scop
 	if pp == nil {
 		pp = p.usePartition(topic, n)
 	}
-	if gates := pp.p.Gates(); gates != nil {
+	if gates := pp.p.Gates(); gates != nil && !p.usesReserve(gates, pp, r, call) {
 		var err error
 		if *ticket, err = p.passBounds(ctx, gates, pp, r, call); err != nil {
 			return nil, err

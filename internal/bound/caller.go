@@ -108,6 +108,9 @@ func (c *Caller) Admit(ctx context.Context, gates *Set, topic string, load Load,
 		defer close(v.known)
 		t, refuser, err := c.check(ctx, gates, topic, load)
 		v.refuser, v.err = refuser, err
+		if err == nil {
+			scope.lastPassed.Store(v)
+		}
 		return t, err
 	}
 
@@ -214,12 +217,22 @@ type verdict struct {
 	err     error
 }
 
+// HasPassed reports whether the scope's latest record has passed these gates, so that the next would too.
+func (s *Scope) HasPassed(topic string, gates *Set) bool {
+	last := s.lastPassed.Load()
+	return last != nil && last.subject == s.subjectOf(topic, gates)
+}
+
+func (s *Scope) subjectOf(topic string, gates *Set) subject {
+	if s.IsTxn {
+		return subject{topic: topic}
+	}
+	return subject{topic, gates}
+}
+
 // verdictFor returns the verdict for a record. If isFirst, the caller must complete it.
 func (s *Scope) verdictFor(topic string, gates *Set) (_ *verdict, isFirst bool) {
-	of := subject{topic, gates}
-	if s.IsTxn {
-		of.gates = nil
-	}
+	of := s.subjectOf(topic, gates)
 	if last := s.lastPassed.Load(); last != nil && last.subject == of {
 		return last, false
 	}

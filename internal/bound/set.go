@@ -118,6 +118,28 @@ func (t *Ticket) Settle() {
 	}
 }
 
+// ampleFactor is how many times a load must fit into the room for Reserve. The rest is left for exact counting.
+const ampleFactor = 8
+
+// Reserve adds a load to the ticket in advance, if all its gates have ample room. It returns the gates, or nil if it has not.
+func (t *Ticket) Reserve(load Load) *Set {
+	for _, g := range t.set.gates {
+		if g.ceiling.Load()-g.admitted.Load() < ampleFactor*g.amountOf(load) {
+			return nil
+		}
+	}
+	t.Add(t.set.Force(load))
+	return t.set
+}
+
+// Trim gives back what the ticket has beyond a load.
+func (t *Ticket) Trim(to Load) {
+	surplus := Load{Records: max(t.load.Records-to.Records, 0), Bytes: max(t.load.Bytes-to.Bytes, 0)}
+	settle(t.set.Gates(), surplus)
+	t.load.Records -= surplus.Records
+	t.load.Bytes -= surplus.Bytes
+}
+
 // Add moves the records of other into t, as a batch collects the tickets of its records. If the gates have changed in between, the
 // earlier records stop counting.
 func (t *Ticket) Add(other Ticket) {

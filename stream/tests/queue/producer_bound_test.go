@@ -300,6 +300,26 @@ func TestBufferedRecordsCount(t *testing.T) {
 	})
 }
 
+// Far from the bound, batches reserve their room. A producer still gets the whole bound and no more, with records of any sizes.
+func TestBulkProducerStopsAtTheBound(t *testing.T) {
+	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
+		const bound = 2 << 20
+		for i, sizes := range [][]int{{100}, {10, 50_000}, {4000}} {
+			topic := fmt.Sprint("bulk", i)
+			r.ok(r.admin().CreateTopic(r.ctx, topic, stream.TopicConfig{MaxBacklogBytes: bound}))
+			p := r.manual(stream.ProducerConfig{FailWhenFull: true, Linger: time.Minute})
+			for sent, n := 0, 0; sent < 2*bound; n++ {
+				sent += sizes[n%len(sizes)]
+				p.Produce(r.ctx, &stream.Record{Topic: topic, Value: make([]byte, sizes[n%len(sizes)])}, func(stream.Receipt, error) {})
+			}
+			r.ok(p.Flush(r.ctx))
+			if stored := r.eng.Metrics().ByTopic[topic].Bytes; stored < bound*99/100 || stored > bound*103/100 {
+				t.Errorf("records of %v bytes have filled %d", sizes, stored)
+			}
+		}
+	})
+}
+
 // A transaction is checked at its first record in a topic. Its aborted records keep nothing full, although no reader commits past them.
 func TestTransactionAtTheBound(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
