@@ -23,10 +23,16 @@ func TestFullOutput(t *testing.T) {
 			})
 		})
 		lift := streamtest.FillTopic(r, r.eng, out.Topic)
-		kit.Is(r, in.update(func(tx *state.Tx) {
-			sums.Put(tx, "refused", 1)
-			out.Produce(tx, "k", "refused")
-		}), stream.ErrFull)
+		together(6, func(i int) { // they may share a commit
+			if i%2 == 0 {
+				in.mustUpdate(func(tx *state.Tx) { sums.Put(tx, "b", 1) })
+				return
+			}
+			kit.Is(r, in.update(func(tx *state.Tx) {
+				sums.Put(tx, "refused", 1)
+				out.Produce(tx, "k", "refused")
+			}), stream.ErrFull)
+		})
 		r.send("a", 1)
 		r.send("a", 2)
 		kit.Advance(time.Hour)

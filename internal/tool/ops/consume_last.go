@@ -81,7 +81,7 @@ func (r *topicReader) sendRefs(ctx context.Context, refs []recordRef) error {
 	return r.sendRecords(merged)
 }
 
-// copyOf is like recordOf, but copies the bytes, so that the result does not keep the record's whole batch in memory.
+// copyOf is like RecordOf, but copies the bytes, so that the result does not keep the record's whole batch in memory.
 func copyOf(r *stream.Record) Record {
 	c := RecordOf(r)
 	c.Key, c.Value = bytes.Clone(c.Key), bytes.Clone(c.Value)

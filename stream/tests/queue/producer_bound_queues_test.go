@@ -77,6 +77,31 @@ func TestBoundsOfTwoQueues(t *testing.T) {
 	})
 }
 
+// Records that fail after they have passed the bound give their room back, and a deleted queue lets all calls pass.
+func TestRoomOfFailedRecords(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{MaxOpenJobs: 1})
+		kit.Advance(untilBoundsAreKnown)
+		p := r.manual(stream.ProducerConfig{MaxMessageBytes: 500})
+		tooLarge := line(rig.TP("jobs", 0), "")
+		kit.Is(t, errorOf(p.ProduceSync(r.ctx, tooLarge)), stream.ErrRecordTooLarge)
+		kit.Is(t, errorOf(p.ProduceAll(r.ctx, []stream.Record{*tooLarge}, nil)), stream.ErrRecordTooLarge)
+		fenced := rig.Begin(t, r.manual(stream.ProducerConfig{TransactionalID: "t"}))
+		r.manual(stream.ProducerConfig{TransactionalID: "t"})
+		kit.Is(t, errorOf(fenced.ProduceSync(r.ctx, &stream.Record{Topic: "jobs"})), stream.ErrFenced)
+		r.ok(r.tryJob("a"))
+		if r.kind.IsElected() { // a call that waits keeps the queue from being deleted
+			return
+		}
+
+		kit.Advance(untilBoundsAreKnown)
+		waiting := r.sendInBackground(r.ctx, p, &stream.Record{Topic: "jobs"})
+		r.ok(q.Close(r.ctx))
+		r.ok(r.client().Admin().DeleteGroup(r.ctx, "q"))
+		r.ok(kit.Receive(t, time.Minute, "the call", waiting))
+	})
+}
+
 // A full queue still takes the records of Finish, those that a handler sends with its context, and dead letters. Calls that wait for room
 // do not hold them up (C7).
 func TestAcceptedWorkIsNeverRefused(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // These are the tests of a topic's bound. Each record has a value of 1000 bytes, and the bound is reached with the fourth.
@@ -453,6 +454,44 @@ func TestBoundSurvivesFailures(t *testing.T) {
 			})
 			r.takes(lines0, 0)
 		}
+	})
+}
+
+// A damaged batch at the start of the backlog neither stops the producers nor lifts the bound.
+func TestBoundBehindDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &queueRig{t: t, ctx: t.Context(), eng: streamtest.New(t)}
+		r.ok(r.admin().CreateTopic(r.ctx, "lines", stream.TopicConfig{MaxBacklogBytes: backlogBound}))
+		kit.Must(r.failing().ProduceSync(r.ctx, line(lines0, "damaged")))(t)
+		streamtest.FlipBit(t, r.eng, "lines", 0, 0)
+		kit.Advance(untilBoundsAreKnown)
+		r.takes(lines0, 3)
+	})
+}
+
+// Of records that wait in one producer, those whose contexts end are not stored, and the others are. With FailWhenFull, the records
+// behind a refused one fail too.
+func TestRecordsBehindARefusal(t *testing.T) {
+	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
+		r.takes(lines0, 4)
+		p := r.manual(stream.ProducerConfig{Linger: time.Second})
+		brief, cancel := context.WithTimeout(r.ctx, 10*time.Second)
+		defer cancel()
+		impatient, patient := make(chan error, 1), make(chan error, 1)
+		go p.Produce(brief, line(lines0, "impatient"), func(_ stream.Receipt, err error) { impatient <- err })
+		go p.Produce(r.ctx, line(lines0, "patient"), func(_ stream.Receipt, err error) { patient <- err })
+		kit.Advance(20 * time.Second)
+		r.commitAll("g", lines0)
+		r.asFull(<-impatient)
+		r.ok(<-patient)
+		kit.Eq(t, "stored", r.texts(lines0), []string{"patient"})
+
+		r.takes(lines0, 3)
+		p = r.manual(stream.ProducerConfig{FailWhenFull: true, BatchSize: 1})
+		for range 20 {
+			p.Produce(r.ctx, line(lines0, "refused"), func(_ stream.Receipt, err error) { kit.Is(t, err, stream.ErrFull) })
+		}
+		_ = p.Flush(r.ctx) // the callbacks get the errors
 	})
 }
 
