@@ -19,6 +19,7 @@ import (
 
 	"github.com/runnelmq/runnel/examples/relay/spool"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/inspect"
 )
 
 var (
@@ -41,6 +42,9 @@ func main() {
 }
 
 func run(ctx context.Context, eng *stream.Engine) error {
+	if err := inspect.Serve(eng); err != nil { // for the command runnel
+		return err
+	}
 	s, err := spool.Open(ctx, eng)
 	if err != nil {
 		return err
