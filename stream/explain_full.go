@@ -19,14 +19,14 @@ func (a admin) explainFull(ctx context.Context, name string, out []Explanation) 
 	}
 	for i := 0; i < len(out) && ctx.Err() == nil; i++ {
 		if p, err := a.e.b.Catalog.Partition(out[i].TopicPartition); err == nil {
-			out[i].Text += fullClause(p)
+			out[i].Text += a.fullClause(p)
 		}
 	}
 }
 
 // fullClause names the group that keeps a partition full, or returns "". Where the backlog cannot be measured, the explanation has
 // the cause already.
-func fullClause(p *broker.Partition) string {
+func (a admin) fullClause(p *broker.Partition) string {
 	limit := p.Topic().Settings().MaxBacklogBytes
 	if limit <= 0 {
 		return ""
@@ -36,11 +36,14 @@ func fullClause(p *broker.Partition) string {
 		return ""
 	}
 	text := fmt.Sprintf("; the partition is full, with a backlog of %d bytes and a MaxBacklogBytes of %d, ", backlog.Bytes, limit)
-	const remedy = "; if that group is no longer used, delete it"
-	switch {
-	case backlog.Group == "":
+	if backlog.Group == "" {
 		return text + "because no group reads it"
-	case backlog.Offset < 0:
+	}
+	remedy := "; if that group is no longer used, delete it"
+	if d, err := a.e.b.Groups().Describe(backlog.Group); err != nil || len(d.Members) > 0 {
+		remedy = "; room comes back with its commits, so the bound should exceed the traffic of one commit interval"
+	}
+	if backlog.Offset < 0 {
 		return text + fmt.Sprintf("because group %s has committed nothing in it", kafka.Printable(backlog.Group)) + remedy
 	}
 	return text + fmt.Sprintf("because group %s has committed only offset %d", kafka.Printable(backlog.Group), backlog.Offset) + remedy

@@ -250,7 +250,8 @@ type TopicConfig struct {
 	//   - min.compaction.lag.ms is the age below which a record is not compacted; the default is 0.
 	Config map[string]string
 	// MaxBacklogBytes makes a partition full while its backlog has that many bytes (runnel.max.backlog.bytes). By default there is no
-	// limit, and "-1" in Config removes one. Producers then wait, or get a FullError; see ProducerConfig.FailWhenFull.
+	// limit; to remove one, unset it with Admin.AlterTopic. Producers of a full partition wait, or get a FullError; see
+	// ProducerConfig.FailWhenFull.
 	//
 	// The backlog is the batches, as they are stored, that the slowest reader has not committed. The readers are the groups that
 	// DeleteFinished counts, which include processors and forwarders. Without a reader, the backlog is the whole partition. Room comes back

@@ -75,8 +75,7 @@ func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
 	}
 	newest.ticket.Add(ticket)
 	if newest == a.open && pp.reserved.Load() == nil {
-		rest := bound.Load{Records: int64(newest.maxRecords), Bytes: int64(newest.maxBytes + maxReservedRecord)}
-		pp.reserved.Store(newest.ticket.Reserve(rest))
+		pp.reserved.Store(newest.ticket.Reserve(int64(newest.maxBytes + maxReservedRecord)))
 	}
 }
 
@@ -84,6 +83,6 @@ func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
 func (b *producerBatch) endReserve() {
 	if b.pp.reserved.Load() != nil {
 		b.pp.reserved.Store(nil)
-		b.ticket.Trim(bound.Load{Records: int64(b.b.Count()), Bytes: int64(b.b.Len())})
+		b.ticket.Trim(int64(b.b.Len()))
 	}
 }

@@ -404,7 +404,7 @@ func (p *producer) sendLingered(pp *partitionProducer) {
 	p.drain(pp, senderBatches)
 }
 
-// flushForMemory sends all open batches, because a caller needs their memory.
+// flushForMemory sends all open batches, because a caller needs their memory, or waits at a bound.
 func (p *producer) flushForMemory() {
 	p.callbacks.startNow()
 	p.eachPartition(func(pp *partitionProducer) {

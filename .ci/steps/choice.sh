@@ -35,7 +35,7 @@ exercised=(
   internal/copies/replica/tests 'internal/copies/... stream/remote'
   internal/tool/move/tests 'internal/tool/move'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile
-    examples/relay/...'
+    examples/relay/... internal/bound'
   stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture"
   stream/web 'internal/tool/pages'
   cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture'

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -44,6 +43,7 @@ type Caller struct {
 	terms       Terms
 	failsAtOnce bool
 	mustNotWait func() bool
+	flush       func()
 
 	mu struct {
 		sync.Mutex
@@ -53,11 +53,13 @@ type Caller struct {
 }
 
 // Init takes the Terms from the context of NewProducer. failsAtOnce is stream.ProducerConfig.FailWhenFull. mustNotWait reports whether the
-// calling goroutine runs a callback, which would hold up other callbacks.
-func (c *Caller) Init(ctx context.Context, failsAtOnce bool, mustNotWait func() bool) {
+// calling goroutine runs a callback, which would hold up other callbacks. flush starts to send the buffered records before each wait,
+// since they take room that no reader can give back.
+func (c *Caller) Init(ctx context.Context, failsAtOnce bool, mustNotWait func() bool, flush func()) {
 	c.terms, _ = ctx.Value(termsKey{}).(Terms)
 	c.failsAtOnce = failsAtOnce
 	c.mustNotWait = mustNotWait
+	c.flush = flush
 }
 
 // IsExempt reports whether a record is work that was accepted before, and so must pass any bound. ctx is that of its call.
@@ -100,16 +102,16 @@ type interrupted struct{ error }
 // Errors: a *kafka.FullError, together with the error of ctx if that has ended the wait; the error of Interrupt; that of a measurement.
 func (c *Caller) Admit(ctx context.Context, gates *Set, topic string, load Load, scope *Scope) (Ticket, error) {
 	if scope == nil {
-		t, _, err := c.check(ctx, gates, topic, load)
+		t, _, err := c.check(ctx, gates, topic, load, nil)
 		return t, err
 	}
 	v, isFirst := scope.verdictFor(topic, gates)
 	if isFirst {
 		defer close(v.known)
-		t, refuser, err := c.check(ctx, gates, topic, load)
+		t, refuser, err := c.check(ctx, gates, topic, load, scope)
 		v.refuser, v.err = refuser, err
 		if err == nil {
-			scope.lastPassed.Store(v)
+			scope.notePassed(v, gates)
 		}
 		return t, err
 	}
@@ -129,7 +131,7 @@ func (c *Caller) Admit(ctx context.Context, gates *Set, topic string, load Load,
 	return gates.Force(load), nil
 }
 
-func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load) (_ Ticket, refuser *Gate, _ error) {
+func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load, scope *Scope) (_ Ticket, refuser *Gate, _ error) {
 	if t, ok := gates.Take(load); ok {
 		return t, nil, nil
 	}
@@ -137,6 +139,10 @@ func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load)
 		return gates.Force(load), nil, nil
 	}
 	return gates.pass(load, func(g *Gate, amount int64) error {
+		if scope != nil && scope.hasPassedQueue(g.config.Queue) { // by another of its topics
+			g.admitted.Add(amount)
+			return nil
+		}
 		err := g.try(ctx, amount)
 		if !errors.Is(err, kafka.ErrFull) || !c.MayWait(0) || c.mustNotWait() {
 			return err
@@ -155,6 +161,7 @@ func (c *Caller) wait(ctx context.Context, g *Gate, amount int64) error {
 	c.addWait(&cancel)
 	defer c.removeWait(&cancel)
 
+	c.flush()
 	err := g.wait(limited, amount)
 	if !errors.Is(err, kafka.ErrFull) {
 		return err
@@ -189,61 +196,4 @@ func (c *Caller) removeWait(cancel *context.CancelCauseFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.mu.waits, cancel)
-}
-
-// Scope is records that a bound judges together. The zero value suits one call of ProduceAll, which is checked once for each partition or
-// queue. It is safe for concurrent use.
-type Scope struct {
-	// IsTxn makes it a transaction, which is checked once for each topic. No reader can pass an open transaction, so a second check
-	// could wait for ever.
-	IsTxn bool
-
-	lastPassed atomic.Pointer[verdict] // saves most records the lock
-	mu         sync.Mutex
-	verdicts   map[subject]*verdict
-}
-
-// subject is what a scope checks once.
-type subject struct {
-	topic string
-	gates *Set // nil in a transaction
-}
-
-// verdict is the result for the first record of a subject.
-type verdict struct {
-	subject subject
-	known   chan struct{} // closed when the other fields are set
-	refuser *Gate
-	err     error
-}
-
-// HasPassed reports whether the scope's latest record has passed these gates, so that the next would too.
-func (s *Scope) HasPassed(topic string, gates *Set) bool {
-	last := s.lastPassed.Load()
-	return last != nil && last.subject == s.subjectOf(topic, gates)
-}
-
-func (s *Scope) subjectOf(topic string, gates *Set) subject {
-	if s.IsTxn {
-		return subject{topic: topic}
-	}
-	return subject{topic, gates}
-}
-
-// verdictFor returns the verdict for a record. If isFirst, the caller must complete it.
-func (s *Scope) verdictFor(topic string, gates *Set) (_ *verdict, isFirst bool) {
-	of := s.subjectOf(topic, gates)
-	if last := s.lastPassed.Load(); last != nil && last.subject == of {
-		return last, false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v := s.verdicts[of]; v != nil {
-		return v, false
-	}
-	if s.verdicts == nil {
-		s.verdicts = map[subject]*verdict{}
-	}
-	s.verdicts[of] = &verdict{subject: of, known: make(chan struct{})}
-	return s.verdicts[of], true
 }

@@ -3,7 +3,8 @@
 //
 //	gate.go     the room of one bound, and the callers that wait for it
 //	set.go      the gates that a record must pass, and its ticket
-//	caller.go   how a producer meets a bound: what is exempt, what is checked once, and how long it waits
+//	caller.go   how a producer meets a bound: what is exempt, and how long it waits
+//	scope.go    the records of a call or a transaction, which are checked once
 //	wire.go     what a server and the cluster's client tell each other
 //
 // Measuring is too slow for each record. So a gate hands out the room that it has last measured, and measures again when that is used up,

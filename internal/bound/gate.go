@@ -41,9 +41,9 @@ const stuckAfter = time.Minute
 type Config struct {
 	// Measure is called by one goroutine at a time, which holds none of the engine's locks. Its error goes to that caller alone.
 	Measure func(ctx context.Context) (Reading, error)
-	// CountsBytes says that the unit is a byte, and not a record.
-	CountsBytes bool
-	Logger      *slog.Logger
+	// Queue is the name of the queue whose jobs the gate counts. With "", it counts the bytes of a partition.
+	Queue  string
+	Logger *slog.Logger
 }
 
 // Gate keeps one bound. It is safe for concurrent use.
@@ -126,7 +126,7 @@ func (g *Gate) Read(ctx context.Context) (Reading, error) {
 }
 
 func (g *Gate) amountOf(load Load) int64 {
-	if g.config.CountsBytes {
+	if g.config.Queue == "" {
 		return load.Bytes
 	}
 	return load.Records

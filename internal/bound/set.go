@@ -118,26 +118,26 @@ func (t *Ticket) Settle() {
 	}
 }
 
-// ampleFactor is how many times a load must fit into the room for Reserve. The rest is left for exact counting.
+// ampleFactor is how many times an amount must fit into the room for Reserve. The rest is left for exact counting.
 const ampleFactor = 8
 
-// Reserve adds a load to the ticket in advance, if all its gates have ample room. It returns the gates, or nil if it has not.
-func (t *Ticket) Reserve(load Load) *Set {
+// Reserve adds bytes to the ticket in advance, if its gate has ample room. It returns the gates, or nil if it has not. Only the gate of a
+// partition reserves: a queue's room can shrink by itself, and its jobs cost far more than their counting.
+func (t *Ticket) Reserve(bytes int64) *Set {
 	for _, g := range t.set.gates {
-		if g.ceiling.Load()-g.admitted.Load() < ampleFactor*g.amountOf(load) {
+		if g.config.Queue != "" || g.ceiling.Load()-g.admitted.Load() < ampleFactor*bytes {
 			return nil
 		}
 	}
-	t.Add(t.set.Force(load))
+	t.Add(t.set.Force(Load{Bytes: bytes}))
 	return t.set
 }
 
-// Trim gives back what the ticket has beyond a load.
-func (t *Ticket) Trim(to Load) {
-	surplus := Load{Records: max(t.load.Records-to.Records, 0), Bytes: max(t.load.Bytes-to.Bytes, 0)}
-	settle(t.set.Gates(), surplus)
-	t.load.Records -= surplus.Records
-	t.load.Bytes -= surplus.Bytes
+// Trim gives back the bytes that the ticket has beyond some.
+func (t *Ticket) Trim(bytes int64) {
+	surplus := max(t.load.Bytes-bytes, 0)
+	settle(t.set.Gates(), Load{Bytes: surplus})
+	t.load.Bytes -= surplus
 }
 
 // Add moves the records of other into t, as a batch collects the tickets of its records. If the gates have changed in between, the

@@ -45,7 +45,7 @@ func (p *Partition) Gates() *bound.Set {
 		return p.b.queues.GatesOf(p.tp.Topic)
 	}
 	if p.gates.Load() == nil {
-		gate := bound.NewGate(bound.Config{Measure: p.measureRoom, CountsBytes: true, Logger: p.b.o.Logger})
+		gate := bound.NewGate(bound.Config{Measure: p.measureRoom, Logger: p.b.o.Logger})
 		p.gates.CompareAndSwap(nil, bound.NewSet(gate))
 	}
 	return p.gates.Load()
@@ -266,8 +266,20 @@ func (t *Topic) Fill() (lift func()) {
 // IsNext reports whether a batch follows its producer's last one; see log.Log.IsNext.
 func (f *LogHandle) IsNext(bt batch.Batch) bool { return f.l.IsNext(bt) }
 
-// HasOpenTxn reports whether a producer's open transaction has records in the topic.
-func (t *Topic) HasOpenTxn(producerID int64) bool {
+// HasPassedBounds reports whether a producer's open transaction has records in the topic, or in another topic of its queues.
+func (t *Topic) HasPassedBounds(producerID int64) bool {
+	for _, q := range t.b.queues.QueuesOf(t.Name()) {
+		settings, _ := q.Use()
+		for _, name := range settings.Topics {
+			if other, err := t.b.Catalog.Topic(name); err == nil && other.hasOpenTxn(producerID) {
+				return true
+			}
+		}
+	}
+	return t.hasOpenTxn(producerID)
+}
+
+func (t *Topic) hasOpenTxn(producerID int64) bool {
 	isOwn := func(txn log.OpenTxn) bool { return txn.ProducerID == producerID }
 	return slices.ContainsFunc(t.loadedPartitions(), func(p *Partition) bool {
 		f := p.handle.Load()

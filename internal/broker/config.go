@@ -162,7 +162,7 @@ func ParseConfig(m map[string]string) (Config, error) {
 					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}
 		case MaxBacklogBytes:
-			c.MaxBacklogBytes = max(number(-1, math.MaxInt64), 0)
+			c.MaxBacklogBytes = number(1, math.MaxInt64)
 		case "cleanup.policy":
 			c.Delete, c.Compact = false, false
 			for policy := range strings.SplitSeq(v, ",") {

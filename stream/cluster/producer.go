@@ -84,7 +84,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	}
 	p := &producer{client: c, config: producerDefaults(cfg), halts: client.Halts(ctx), ended: make(chan struct{})}
 	p.sender.producer = p
-	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback)
+	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback, func() { p.stopLingering() })
 	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}
 	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
 	p.mu.requests = map[int32][]*produceCall{}
@@ -141,7 +141,7 @@ type sender struct {
 func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	e := entry{ctx: ctx, callback: callback}
-	if _, _, err := s.buffer(r, &e, nil, nil); err != nil {
+	if _, _, err := s.buffer(r, &e, nil); err != nil {
 		s.producer.callbacks.Add(func() { s.producer.acknowledge(callback, stream.Result{Err: err}) })
 	}
 }
@@ -169,11 +169,14 @@ func (s sender) ProduceAll(
 
 	// A topic that cannot be loaded is waited for once, and not once for each of its records.
 	missing := map[string]error{}
-	var call bound.Scope
+	var call *callBounds
+	if len(rs) > 1 {
+		call = new(callBounds)
+	}
 	out = slices.Grow(out[:0], len(rs))[:len(rs)]
 	for i := range rs {
-		e := entry{ctx: ctx, awaited: true}
-		b, index, err := s.buffer(&rs[i], &e, missing, &call)
+		e := entry{ctx: ctx, awaited: true, call: call}
+		b, index, err := s.buffer(&rs[i], &e, missing)
 		out[i] = stream.Result{Err: err}
 		if err == nil && e.detached {
 			out[i].Receipt = e.receipt(b.topicPartition())

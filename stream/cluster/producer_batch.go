@@ -50,10 +50,11 @@ type entry struct {
 	timestamp, sequence int64
 	offset              int64 // once it is written
 	written             bool
-	noAck               bool // AcksNone
-	awaited             bool // ProduceAll reports its outcome
-	detached            bool // ProduceAll has returned without waiting
-	hasPassedBound      bool // the client's gate has found room for it
+	noAck               bool        // AcksNone
+	awaited             bool        // ProduceAll reports its outcome
+	detached            bool        // ProduceAll has returned without waiting
+	hasPassedBound      bool        // the client's gate has found room for it
+	call                *callBounds // of a ProduceAll with several records
 }
 
 // receipt returns the receipt of a record without an offset. Produce responses do not name the leader epoch.
@@ -140,6 +141,9 @@ func (p *producer) finish(b *producerBatch, err error) {
 	m := &p.mu.metrics
 	b.ticket.Settle()
 	pp.endHold(err)
+	if err == nil {
+		b.noteStored()
+	}
 	pp.batches[0] = nil
 	pp.batches = pp.batches[1:]
 	pp.lastSize = len(b.entries)

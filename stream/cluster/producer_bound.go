@@ -24,14 +24,40 @@ import (
 // roomBackoff is the pause before a held batch is sent again.
 var roomBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 250 * time.Millisecond}
 
-// passGates takes a record through the client's gates, and may wait for room. call is the scope of a ProduceAll, or nil.
-func (s sender) passGates(r *pendingRecord, e *entry, call *bound.Scope) (ticket bound.Ticket, err error) {
+// callBounds lets the bounds judge the records of a ProduceAll together.
+type callBounds struct {
+	scope     bound.Scope
+	hasPassed bool                        // a gate has found room for one of its records
+	storedIn  map[*partitionProducer]bool // where its further batches must pass a server's bounds; the producer's lock guards it
+}
+
+// noteStored notes that a server has accepted the batch. p.mu is held.
+func (b *producerBatch) noteStored() {
+	var previous *callBounds
+	for i := range b.entries {
+		call := b.entries[i].call
+		if call == nil || call == previous {
+			continue
+		}
+		if call.storedIn == nil {
+			call.storedIn = map[*partitionProducer]bool{}
+		}
+		call.storedIn[b.partition] = true
+		previous = call
+	}
+}
+
+// passGates takes a record through the client's gates, and may wait for room.
+func (s sender) passGates(r *pendingRecord, e *entry) (ticket bound.Ticket, err error) {
 	p := s.producer
 	gates, _ := p.client.keeper.Gates(r.Topic)
 	if gates == nil {
 		return ticket, nil
 	}
-	scope := call
+	var scope *bound.Scope
+	if e.call != nil {
+		scope = &e.call.scope
+	}
 	if s.txn != nil {
 		if err := s.txn.locked(s.txn.checkActive); err != nil { // the record would wait only to fail
 			return ticket, err
@@ -40,6 +66,10 @@ func (s sender) passGates(r *pendingRecord, e *entry, call *bound.Scope) (ticket
 	}
 	ticket, err = p.bounds.Admit(e.ctx, gates, r.Topic, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
 	_, e.hasPassedBound = p.client.keeper.Gates(r.Topic)
+	if e.call != nil && err == nil { // the queue's gate in another topic may have judged the call
+		e.hasPassedBound = e.hasPassedBound || e.call.hasPassed
+		e.call.hasPassed = e.hasPassedBound
+	}
 	return ticket, err
 }
 
@@ -98,16 +128,17 @@ func (d *delivery) awaitRoom(ctx context.Context, full error) error {
 // holdsUpExempt reports whether the batch has a record that no bound may refuse. If the batch would wait, those behind it count too.
 func (d *delivery) holdsUpExempt(mayWait bool) bool {
 	p, b := d.producer, d.batch
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if p.hasExempt(b) {
 		return true
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	return mayWait && slices.ContainsFunc(b.partition.batches, p.hasExempt)
 }
 
+// hasExempt also counts the rest of a call whose first records the partition has stored. p.mu is held.
 func (p *producer) hasExempt(b *producerBatch) bool {
-	return slices.ContainsFunc(b.entries, func(e entry) bool { return p.isExempt(b, &e) })
+	return slices.ContainsFunc(b.entries, func(e entry) bool { return p.isExempt(b, &e) || (e.call != nil && e.call.storedIn[b.partition]) })
 }
 
 func (p *producer) isExempt(b *producerBatch, e *entry) bool {

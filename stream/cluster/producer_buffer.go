@@ -50,7 +50,7 @@ var errNilRecord = fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 
 // buffer completes e, and appends the record to a batch. It returns the batch and the entry's index in it.
 func (s sender) buffer(
-	record *stream.Record, e *entry, missing map[string]error, call *bound.Scope,
+	record *stream.Record, e *entry, missing map[string]error,
 ) (b *producerBatch, index int, err error) {
 	p := s.producer
 	if s.txn != nil {
@@ -67,7 +67,7 @@ func (s sender) buffer(
 	}
 	var ticket bound.Ticket
 	if err == nil {
-		ticket, err = s.passGates(&r, e, call)
+		ticket, err = s.passGates(&r, e)
 	}
 
 	p.mu.Lock()

@@ -63,7 +63,7 @@ var topicSettings = map[string]topicSetting{
 	"segment.ms":                {aLong, fmt.Sprint(log.DefaultSegmentAge.Milliseconds()), "log.roll.ms", nil},
 
 	broker.DeleteFinished:  {aBool, "false", "", nil},
-	broker.MaxBacklogBytes: {aLong, "-1", "", nil},
+	broker.MaxBacklogBytes: {aLong, "", "", nil},
 
 	"compression.gzip.level": {anInt, "-1", "compression.gzip.level", numberIn(-1, 9)},
 	"compression.lz4.level":  {anInt, "9", "compression.lz4.level", numberIn(1, 17)},
@@ -139,6 +139,9 @@ func topicEntries(spec broker.TopicSpec) []configEntry {
 	out := make([]configEntry, 0, len(topicSettings))
 	for _, name := range slices.Sorted(maps.Keys(topicSettings)) {
 		s := topicSettings[name]
+		if name == broker.MaxBacklogBytes && spec.Config[name] == "" { // a client may copy the settings to a server that lacks this one
+			continue
+		}
 		if name == "segment.bytes" {
 			s.standard = strconv.FormatInt(spec.DefaultSegmentBytes(), 10)
 		}

@@ -40,8 +40,8 @@ func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHa
 		return ticket, nil
 	}
 
-	// The log answers a duplicate and a wrong sequence, without growing. A transaction is checked only at its first batch in the topic.
-	if b.isExempt || !f.IsNext(bt) || (bt.Transactional() && p.Topic().HasOpenTxn(bt.ProducerID())) {
+	// The log answers a duplicate and a wrong sequence, without growing. A transaction is checked only at its first batch.
+	if b.isExempt || !f.IsNext(bt) || (bt.Transactional() && p.Topic().HasPassedBounds(bt.ProducerID())) {
 		return gates.Force(load), nil
 	}
 	ticket, err := gates.Try(c.ctx, load)

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -65,6 +66,14 @@ func TestRefusedFirstBatchIsNotOvertaken(t *testing.T) {
 		r.commitOffset(2)
 		kit.Eq(r.t, "offset of the second batch", r.produced(sequence(1)).BaseOffset, 2)
 	})
+}
+
+// Only a topic with a bound shows the setting, so that the settings of any other can be copied to a server without it.
+func TestBoundIsShownOnlyIfSet(t *testing.T) {
+	isBound := func(e configEntry) bool { return e.Name == broker.MaxBacklogBytes }
+	kit.Eq(t, "without a bound", slices.ContainsFunc(topicEntries(broker.TopicSpec{}), isBound), false)
+	bounded := broker.TopicSpec{Config: map[string]string{broker.MaxBacklogBytes: "1"}}
+	kit.Eq(t, "with a bound", slices.ContainsFunc(topicEntries(bounded), isBound), true)
 }
 
 // A client with acks=0 hears nothing of a refusal, so the server counts and logs it. The connection stays open for other partitions.

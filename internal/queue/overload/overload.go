@@ -74,9 +74,10 @@ func (b Bounds) Read(c Census, pace *Pace, now time.Time) bound.Reading {
 		}
 	}
 
-	// The jobs beyond the bound must go first, and then one more.
-	surplus := float64(max(-reading.Room, 0) + 1)
-	reading.Full.RetryAfter = time.Duration(min(surplus*float64(interval), float64(longestAdvice)))
+	// The jobs beyond the bound must go first, and then one more. The pace says nothing about those that wait for a time, key or signal.
+	if surplus := max(-reading.Room, 0) + 1; surplus <= c.Ready+c.InWork {
+		reading.Full.RetryAfter = time.Duration(min(float64(surplus)*float64(interval), float64(longestAdvice)))
+	}
 	return reading
 }
 

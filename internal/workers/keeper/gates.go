@@ -22,9 +22,9 @@ const (
 	// boundedAge and unboundedAge are how long an answer is used, with and without a bound.
 	boundedAge   = 100 * time.Millisecond
 	unboundedAge = 10 * time.Second
-	// answerPatience is how long a producer waits for a new answer about a bound. It then goes by the last one, since Kafka takes records
+	// answerPatience is how long producers wait for a new answer about a bound. They then go by the last one, since Kafka takes records
 	// while the queue has no keeper.
-	answerPatience = 250 * time.Millisecond
+	answerPatience = 2 * time.Second
 )
 
 // gates has the gates of the queues that a client has opened, or has enqueued into.
@@ -46,14 +46,14 @@ func (g *gates) of(topic string) topicGates {
 	return topicGates{}
 }
 
-// Gates returns the gates that a record for the topic must pass, or nil. isBounded says that a keeper has reported a bound for them. It
-// takes no lock, and c may be nil.
-func (c *Client) Gates(topic string) (_ *bound.Set, isBounded bool) {
+// Gates returns the gates that a record for the topic must pass, or nil. isExact says that their room is a keeper's
+// answer about a bound. It takes no lock, and c may be nil.
+func (c *Client) Gates(topic string) (_ *bound.Set, isExact bool) {
 	if c == nil {
 		return nil, false
 	}
 	t := c.gates.of(topic)
-	return t.set, slices.ContainsFunc(t.remotes, func(r *remoteGate) bool { return r.isBounded.Load() })
+	return t.set, slices.ContainsFunc(t.remotes, func(r *remoteGate) bool { return r.isExact.Load() })
 }
 
 // gateFor returns the gate of a queue in one of its topics, which it adds if the client has none.
@@ -68,7 +68,7 @@ func (c *Client) gateFor(queue, topic string) *remoteGate {
 	}
 
 	added := &remoteGate{client: c, queue: queue, topic: topic}
-	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Logger: c.logger})
+	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Queue: queue, Logger: c.logger})
 	t := topicGates{remotes: slices.Insert(slices.Clone(remotes), i, added)}
 	var all []*bound.Gate
 	for _, r := range t.remotes {
@@ -91,34 +91,39 @@ type remoteGate struct {
 	client       *Client
 	queue, topic string
 	gate         *bound.Gate
-	isBounded    atomic.Bool // by the last answer
+	isExact      atomic.Bool // the gate's reading is a new answer about a bound
 
 	mu struct {
 		sync.Mutex
 		workers    int       // that have the queue open
 		enqueuedAt time.Time // of the last Jobs.Enqueue
 
+		// isBounded says that the queue has a bound by the last answer, or may have one. Only then does a record wait for an answer.
+		isBounded  bool
 		last       bound.Reading
-		answeredAt time.Time     // zero if the next record should wait for an answer
-		isUnused   bool          // the gate has not got last yet
+		answeredAt time.Time // zero before the first answer, and when the next record should ask
+		isUnused   bool      // the gate has not got last yet
+		askedAt    time.Time
 		answered   chan struct{} // closed when the running call has ended; nil: none runs
 		reported   int64         // the refusals that the keeper has been told of
 	}
 }
 
-// addWorkers counts workers that open or close the queue. A new worker may have changed the bounds, so the next record waits for an
-// answer. That also lets a program meet them that enqueues one job and ends.
-func (r *remoteGate) addWorkers(n int) {
+// addWorkers counts workers that open or close the queue. A new worker may have changed the bounds.
+func (r *remoteGate) addWorkers(n int, setsBound bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.workers += n
+	r.mu.isBounded = r.mu.isBounded || setsBound
 	r.forget()
 }
 
-// noteEnqueue keeps the gate in use for a client that has not opened the queue.
+// noteEnqueue keeps the gate in use for a client that has not opened the queue. The client's first job waits for an answer, so that a
+// program meets the bounds that enqueues one job and ends.
 func (r *remoteGate) noteEnqueue() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.mu.isBounded = r.mu.isBounded || r.mu.askedAt.IsZero()
 	if !r.isInUse() {
 		r.forget()
 	}
@@ -137,46 +142,50 @@ func (r *remoteGate) forget() {
 	r.gate.Outdate()
 }
 
-// measure implements bound.Config.Measure. It never fails: without an answer, a queue that was full stays so, and any other has room.
+// measure implements bound.Config.Measure. Without an answer, a queue that was full stays so, and any other has room. It fails only if ctx
+// ends while it waits.
 func (r *remoteGate) measure(ctx context.Context) (bound.Reading, error) {
-	if answered := r.askIfDue(); answered != nil {
-		chans.SleepUnless(ctx, answerPatience, answered)
+	if answered, deadline := r.askIfDue(); answered != nil {
+		chans.SleepUnless(ctx, time.Until(deadline), answered)
+		if ctx.Err() != nil && !chans.IsClosed(answered) {
+			return bound.Reading{}, kafka.ContextError(ctx)
+		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	reading := r.mu.last
 	reading.HoldsFor = boundedAge
-	isRoomSpent := !r.mu.isUnused && reading.Room > 0
-	if !r.isBounded.Load() || isRoomSpent {
+	isValid := reading.Full.Bound != "" && r.isInUse() && (r.mu.isUnused || reading.Room <= 0)
+	if !isValid {
 		reading.Room = bound.Unlimited
 	}
+	r.isExact.Store(isValid)
 	r.mu.isUnused = false
 	return reading, nil
 }
 
-// askIfDue starts a call, unless one runs or the last answer still serves. It returns a channel if the producer should wait for the call.
-func (r *remoteGate) askIfDue() (answered <-chan struct{}) {
+// askIfDue starts a call, unless one runs or the last answer still serves. It returns a channel if the producer should wait for a call.
+func (r *remoteGate) askIfDue() (answered <-chan struct{}, deadline time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.isInUse() {
-		r.isBounded.Store(false)
-		return nil
-	}
-	age, isBounded := time.Since(r.mu.answeredAt), r.isBounded.Load()
-	stillServes := (isBounded && r.mu.isUnused && age < boundedAge) || (!isBounded && age < unboundedAge)
-	if stillServes || r.mu.answered != nil {
-		return nil
+	age := time.Since(r.mu.answeredAt)
+	stillServes := (r.mu.isBounded && r.mu.isUnused && age < boundedAge) || (!r.mu.isBounded && age < unboundedAge)
+	if stillServes || !r.isInUse() {
+		return nil, deadline
 	}
 
-	r.mu.isUnused = false
-	r.mu.answered = make(chan struct{})
-	refused := r.gate.Counts().Refused
-	go r.ask(&roomCall{topic: r.topic, refused: refused - r.mu.reported})
-	r.mu.reported = refused
-	if isBounded || r.mu.answeredAt.IsZero() {
-		return r.mu.answered
+	if r.mu.answered == nil {
+		r.mu.isUnused = false
+		r.mu.askedAt = time.Now()
+		r.mu.answered = make(chan struct{})
+		refused := r.gate.Counts().Refused
+		go r.ask(&roomCall{topic: r.topic, refused: refused - r.mu.reported})
+		r.mu.reported = refused
 	}
-	return nil
+	if !r.mu.isBounded {
+		return nil, deadline
+	}
+	return r.mu.answered, r.mu.askedAt.Add(answerPatience)
 }
 
 // ask makes one call, which ends at the latest when the client closes.
@@ -192,7 +201,7 @@ func (r *remoteGate) ask(request *roomCall) {
 		r.mu.last = bound.Reading{}
 	}
 	r.mu.answeredAt = time.Now()
-	r.isBounded.Store(r.mu.last.Full.Bound != "")
+	r.mu.isBounded = r.mu.last.Full.Bound != ""
 	close(r.mu.answered)
 	r.mu.answered = nil
 }
@@ -200,6 +209,6 @@ func (r *remoteGate) ask(request *roomCall) {
 // countWorker adds n workers to the gates of a queue's topics.
 func (c *Client) countWorker(config *stream.QueueConfig, n int) {
 	for _, topic := range config.Topics {
-		c.gateFor(config.Group, topic).addWorkers(n)
+		c.gateFor(config.Group, topic).addWorkers(n, config.MaxOpenJobs > 0 || config.MaxWait > 0)
 	}
 }

@@ -77,6 +77,50 @@ func TestBoundsOfTwoQueues(t *testing.T) {
 	})
 }
 
+// A call or a transaction is checked once for a queue, however many of its topics it writes to.
+func TestBoundOfAQueueWithTwoTopics(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		rig.Create(t, r.direct(), "urgent", 1)
+		q := r.queue(stream.QueueConfig{Topics: []string{"jobs", "urgent"}, MaxOpenJobs: 1})
+		defer r.run(q, func(context.Context, *stream.Delivery) error { return nil })()
+		records := []stream.Record{{Topic: "jobs"}, {Topic: "urgent"}}
+		kit.Must(r.failing().ProduceAll(r.ctx, records, nil))(t)
+
+		kit.Advance(untilBoundsAreKnown)
+		tx := rig.Begin(t, r.manual(stream.ProducerConfig{TransactionalID: "t", FailWhenFull: true}))
+		for _, record := range records {
+			kit.Must(tx.ProduceSync(r.ctx, &record))(t)
+			kit.Advance(untilBoundsAreKnown)
+		}
+		r.ok(tx.Commit(r.ctx))
+	})
+}
+
+// A call whose context ends before the room is known does not let others pass.
+func TestEndedContextKeepsTheBound(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.queue(stream.QueueConfig{MaxOpenJobs: 1})
+		p := r.failing()
+		kit.Must(p.ProduceSync(r.ctx, &stream.Record{Topic: "jobs"}))(t)
+		ended, cancel := context.WithCancel(r.ctx)
+		cancel()
+		_, _ = p.ProduceSync(ended, &stream.Record{Topic: "jobs"}) // it fails for either reason
+		r.asFull(errorOf(p.ProduceSync(r.ctx, &stream.Record{Topic: "jobs"})))
+	})
+}
+
+// The pace of the jobs says nothing about when a queue that is full of scheduled jobs has room.
+func TestAdviceOfAQueueWithNoReadyJob(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		defer r.run(r.queue(stream.QueueConfig{MaxOpenJobs: 1}), func(context.Context, *stream.Delivery) error {
+			time.Sleep(5 * time.Millisecond)
+			return nil
+		})()
+		r.ok(errors.Join(r.tryJob("quick"), r.tryJob("later", stream.NotBefore(time.Now().Add(time.Hour)))))
+		kit.Eq(t, "RetryAfter", r.asFull(r.tryJob("refused")).RetryAfter, time.Second)
+	})
+}
+
 // Records that fail after they have passed the bound give their room back, and a deleted queue lets all calls pass.
 func TestRoomOfFailedRecords(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

@@ -161,6 +161,7 @@ func TestSubscriberKeepsTheBacklog(t *testing.T) {
 		rig.Poll(t, c, 10)
 		kit.Advance(untilBoundsAreKnown)
 		kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "new")
+		kit.Contains(t, kit.Must(r.eng.Explain(r.ctx, "new", lines0))(t)[0].Text, "commit interval")
 		r.ok(c.Commit(r.ctx))
 		r.takes(lines0, 4)
 	})
@@ -246,6 +247,27 @@ func TestWaitForRoomEnds(t *testing.T) {
 	}
 }
 
+// A call that waits in one partition sends its records for the others first. Otherwise two calls could hold each other's room for ever.
+func TestCrossedCallsGetRoom(t *testing.T) {
+	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
+		r.takes(lines0, 4)
+		r.takes(lines1, 4)
+		p := r.manual(stream.ProducerConfig{})
+		call := func(first, second stream.TopicPartition) <-chan error {
+			records := []stream.Record{*line(first, strings.Repeat("x", backlogBound)), *line(second, "y")}
+			return inBackground(func() error { return errorOf(p.ProduceAll(r.ctx, records, nil)) })
+		}
+		a, b := call(lines0, lines1), call(lines1, lines0)
+		for range 3 {
+			r.ok(r.admin().SetOffsets(r.ctx, "g", stream.Offsets{
+				lines0: {Offset: rig.EndOf(t, r.eng, lines0)}, lines1: {Offset: rig.EndOf(t, r.eng, lines1)},
+			}))
+			kit.Advance(time.Second)
+		}
+		r.ok(errors.Join(kit.Receive(t, time.Second, "a call", a), kit.Receive(t, time.Second, "the other call", b)))
+	})
+}
+
 // A callback that waited for room would hold up the producer's other callbacks.
 func TestCallbackDoesNotWaitForRoom(t *testing.T) {
 	withEngineRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
@@ -261,15 +283,17 @@ func TestCallbackDoesNotWaitForRoom(t *testing.T) {
 func TestBoundIsSoft(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
 		p := r.failing()
-		many := slices.Repeat([]stream.Record{*line(lines0, "filler")}, 200)
+		many := slices.Repeat([]stream.Record{*line(lines0, "filler")}, 3000) // more than a batch
 		kit.Must(p.ProduceAll(r.ctx, many, nil))(t)
+		many = many[:200]
+		before := r.eng.Metrics().ByTopic["lines"].Refused // a server has counted the attempts of the later batches
 		results, _ := p.ProduceAll(r.ctx, append(many, *line(lines1, "elsewhere")), nil)
 		for _, result := range results[:200] {
 			r.asFull(result.Err)
 		}
 		r.ok(results[200].Err)
-		kit.Eq(t, "end", rig.EndOf(t, r.eng, lines0), 200)
-		kit.Eq(t, "refused", r.eng.Metrics().ByTopic["lines"].Refused, 200)
+		kit.Eq(t, "end", rig.EndOf(t, r.eng, lines0), 3000)
+		kit.Eq(t, "refused", r.eng.Metrics().ByTopic["lines"].Refused-before, 200)
 	})
 }
 
@@ -297,6 +321,16 @@ func TestBufferedRecordsCount(t *testing.T) {
 			kit.Is(t, errorOf(p.ProduceSync(ended, line(lines0, "cancelled"))), context.Canceled)
 			kit.Is(t, errorOf(p.ProduceAll(ended, []stream.Record{*line(lines0, "cancelled")}, nil)), context.Canceled)
 		}
+		r.takes(lines0, 4)
+
+		r.commitAll("g", lines0)
+		for range 4 {
+			p.Produce(r.ctx, line(lines0, "lost"), func(_ stream.Receipt, err error) { kit.Is(t, err, stream.ErrDiskFull) })
+		}
+		r.failOps(vfs.OpWrite, "/lines-0/", vfs.ErrNoSpace)
+		_ = p.Flush(r.ctx) // the callbacks get the errors
+		r.sim.Inject(nil)
+		kit.Advance(time.Minute)
 		r.takes(lines0, 4)
 	})
 }
@@ -421,6 +455,7 @@ func TestTopicsThatCannotHaveABound(t *testing.T) {
 			return
 		}
 		kit.Is(t, admin.CreateTopic(r.ctx, "lines", stream.TopicConfig{MaxBacklogBytes: -1}), stream.ErrInvalidConfig)
+		kit.Is(t, admin.AlterTopic(r.ctx, "jobs", map[string]string{boundName: "-1"}), stream.ErrInvalidConfig)
 		r.ok(admin.CreateTopic(r.ctx, "lines", bounded))
 		kit.Says(t, admin.AlterTopic(r.ctx, "lines", map[string]string{"cleanup.policy": "compact"}), stream.ErrInvalidConfig, "compacted")
 		_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: "other", Topics: []string{"lines"}})
