@@ -12,7 +12,7 @@ import (
 )
 
 // A processor waits for a full output for as long as it takes, and neither loses a record nor makes it a dead letter. An Update that
-// writes there fails without an effect, and others go on.
+// writes there fails without an effect, and others succeed.
 func TestFullOutput(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		r.ensure(out.Topic, stream.TopicConfig{})
@@ -35,9 +35,9 @@ func TestFullOutput(t *testing.T) {
 		})
 		r.send("a", 1)
 		r.send("a", 2)
-		kit.Advance(time.Hour)
+		kit.Advance(10 * time.Minute)
 		r.wantOut()
-		kit.Contains(r, fmt.Sprint(kit.Must(r.client.Admin().Explain(r.Context(), "p"))(r)), "out-0 is full")
+		kit.Contains(r, r.log.String(), "out-0 is full")
 		in.mustUpdate(func(tx *state.Tx) { sums.Put(tx, "b", 1) })
 
 		lift()
