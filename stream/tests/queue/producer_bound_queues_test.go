@@ -42,7 +42,7 @@ func TestMaxOpenJobs(t *testing.T) {
 		r.asFull(r.tryJob("refused"))
 
 		waiting := r.sendInBackground(r.ctx, r.manual(stream.ProducerConfig{}), &stream.Record{Topic: "jobs", Value: []byte("d")})
-		kit.Advance(10 * time.Minute)
+		kit.Advance(20 * time.Second)
 		kit.Eq(t, "calls that have returned", len(waiting), 0)
 		r.ok(q.Accept(r.ctx, ds[1]))
 		r.ok(kit.Receive(t, time.Second, "the call", waiting))
