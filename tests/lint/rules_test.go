@@ -31,6 +31,8 @@ var layers = map[string]int{
 	"internal/test/kit": base,
 
 	"internal/storage/…":     0,
+	"internal/tool/chart":    0,
+	"internal/tool/host":     0,
 	"internal/tool/stats":    0,
 	"internal/tool/notation": 0,
 

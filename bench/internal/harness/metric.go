@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/runnelmq/runnel/internal/tool/chart"
 )
 
 // A Metric names a figure. It is the figure's key in JSON, and its unit is part of it.
@@ -157,9 +159,9 @@ func (m Metric) Format(value float64) string {
 	name := string(m)
 	switch {
 	case m == Rate:
-		return Scaled(value, 1000, " /s", " k/s", " M/s", " G/s")
+		return chart.Rate(value)
 	case strings.HasPrefix(name, "ns_") || strings.HasSuffix(name, "_ns"):
-		return Scaled(value, 1000, " ns", " µs", " ms", " s")
+		return chart.Nanoseconds(value)
 	case strings.Contains(name, "bytes"):
 		return FormatBytes(value)
 	case m == Syncs || m == Flushes:
@@ -179,19 +181,7 @@ func formatShare(value float64) string {
 }
 
 // FormatBytes shows a size in binary units.
-func FormatBytes(n float64) string { return Scaled(n, 1024, " B", " KiB", " MiB", " GiB") }
+func FormatBytes(n float64) string { return chart.Bytes(n) }
 
 // FormatCount shows a whole number.
 func FormatCount(n float64) string { return humanize.Comma(int64(n)) }
-
-// Scaled shows three digits of a value, in the largest unit that fits. Each unit is step times the one before.
-func Scaled(value, step float64, units ...string) string {
-	for value >= step-0.5 && len(units) > 1 {
-		value /= step
-		units = units[1:]
-	}
-	if value >= 100 {
-		return fmt.Sprintf("%.0f%s", value, units[0])
-	}
-	return fmt.Sprintf("%.3g%s", value, units[0])
-}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
@@ -68,9 +68,9 @@ func (s Sample) SetDelaysFromDue(delays []time.Duration) {
 // SetUsage records what the process and its directory hold now.
 func (s Sample) SetUsage(dir string) {
 	s[Goroutines] = float64(runtime.NumGoroutine())
-	if resident := machine.Memory(os.Getpid()); resident > 0 {
+	if resident := host.Memory(os.Getpid()); resident > 0 {
 		s[Memory] = float64(resident)
-		s[OpenFiles] = float64(machine.OpenFiles())
+		s[OpenFiles] = float64(host.OpenFiles())
 	}
 	runtime.GC()
 	s[Heap] = float64(memStats().HeapAlloc)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // CountsLegend explains the figures that Counters give.
@@ -25,7 +26,7 @@ type counts struct{ bytes, flushes, syncs int64 }
 
 func (c Counters) read() (n counts) {
 	if c.Dir != "" {
-		n.bytes, n.flushes = machine.DiskCounts(c.Dir)
+		n.bytes, n.flushes = host.DiskCounts(c.Dir)
 		n.syncs = machine.Syncs()
 	}
 	return n
@@ -34,7 +35,7 @@ func (c Counters) read() (n counts) {
 // readSettled reads the counters after settling, if that is asked for.
 func (c Counters) readSettled() counts {
 	if c.Settle {
-		_ = machine.SyncFileSystem(c.Dir) // a failing disk also fails the work
+		_ = host.SyncFileSystem(c.Dir) // a failing disk also fails the work
 	}
 	return c.read()
 }
@@ -55,7 +56,7 @@ func Start(counters Counters) Stopwatch {
 	runtime.GC()
 	w := Stopwatch{counters: counters, before: counters.readSettled()}
 	w.mallocs = memStats().Mallocs
-	w.cpu = machine.OwnCPU()
+	w.cpu = host.OwnCPU()
 	w.Begin = time.Now()
 	return w
 }
@@ -63,7 +64,7 @@ func Start(counters Counters) Stopwatch {
 // Stop returns the figures of the records that were handled since Start.
 func (w Stopwatch) Stop(records int) Sample {
 	took := time.Since(w.Begin)
-	cpu := machine.OwnCPU() - w.cpu
+	cpu := host.OwnCPU() - w.cpu
 	mallocs := memStats().Mallocs - w.mallocs
 	after := w.counters.read()
 	after.bytes = w.counters.readSettled().bytes

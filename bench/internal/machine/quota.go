@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // quotaPeriod is the period of Docker and Kubernetes, in microseconds.
@@ -37,7 +39,7 @@ func NewQuota(cores float64) (*Quota, error) {
 
 // ownCPUGroup returns the directory of this process's group, if the controller cpu has a hierarchy of version 1.
 func ownCPUGroup() (dir string, ok bool) {
-	for line := range strings.Lines(readText("/proc/self/cgroup")) {
+	for line := range strings.Lines(host.ReadText("/proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(fields) == 3 && strings.Contains(","+fields[1]+",", ",cpu,") {
 			return filepath.Join("/sys/fs/cgroup/cpu", fields[2]), true

@@ -64,27 +64,6 @@ func Datasync(f *os.File) error {
 	}
 }
 
-// fileSystem names the file system of a directory.
-func fileSystem(dir string) string {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil {
-		return ""
-	}
-	switch int64(st.Type) {
-	case unix.EXT4_SUPER_MAGIC:
-		return "ext2/3/4"
-	case unix.XFS_SUPER_MAGIC:
-		return "xfs"
-	case unix.BTRFS_SUPER_MAGIC:
-		return "btrfs"
-	case unix.TMPFS_MAGIC:
-		return "tmpfs"
-	case unix.OVERLAYFS_SUPER_MAGIC:
-		return "overlay"
-	}
-	return ""
-}
-
 // MapFile returns the bytes of a file, and what lets go of them.
 func MapFile(name string) ([]byte, func() error, error) {
 	f, err := os.Open(name)

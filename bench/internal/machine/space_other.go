@@ -11,7 +11,8 @@ func NewSpace(_ string, size int) (*Space, error) {
 
 func Datasync(f *os.File) error { return f.Sync() }
 
-func fileSystem(string) string { return "" }
+// Syncs are not counted here.
+func Syncs() int64 { return 0 }
 
 // MapFile reads the file into memory, and maps nothing.
 func MapFile(name string) ([]byte, func() error, error) {

@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // syncEvents are the kernel's tracepoints that every sync of a file or a directory passes: fsync, fdatasync, msync and
@@ -57,7 +59,7 @@ func threads() (ids []int) {
 // openSyncCounters also returns the counters that it opened before an error.
 func openSyncCounters(threads []int) (counters []*os.File, _ error) {
 	for _, event := range syncEvents {
-		id, err := strconv.ParseUint(readText("/sys/kernel/tracing/events/"+event+"/id"), 10, 64)
+		id, err := strconv.ParseUint(host.ReadText("/sys/kernel/tracing/events/"+event+"/id"), 10, 64)
 		if err != nil {
 			continue // the kernel lacks this file system, or does not tell
 		}

@@ -6,16 +6,18 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // Each sync counts once, also that of a thread that started after the counting. Run it with bench/on-ext4.
 func TestSyncs(t *testing.T) {
 	dir := t.TempDir()
-	if syncCounters() == nil || fileSystem(dir) != "ext2/3/4" {
+	if syncCounters() == nil || !strings.HasPrefix(host.Describe(dir).FileSystem, "ext") {
 		t.Skip("needs root, tracefs and ext4")
 	}
 	f := kit.Must(os.Create(filepath.Join(dir, "file")))(t)

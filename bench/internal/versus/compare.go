@@ -70,7 +70,7 @@ func (r *runner) addCommits(ctx context.Context) error {
 }
 
 // measuringDirs hold the code that measures. Both sides of a comparison take them from the working tree.
-var measuringDirs = []string{"bench", "internal/tool/stats"}
+var measuringDirs = []string{"bench", "internal/tool/chart", "internal/tool/host", "internal/tool/stats"}
 
 // checkOut writes a commit's files to tree, with the measuringDirs of the working tree.
 func checkOut(ctx context.Context, repo, commit, tree string) error {

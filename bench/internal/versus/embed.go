@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // embedder is a program that links one system. It writes and reads a record, and then idles like a child.
@@ -76,10 +76,10 @@ func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sampl
 	cmd := exec.CommandContext(ctx, program, data)
 	_, err = readAndKill(cmd, func(int) error { return nil }, func() {
 		time.Sleep(t.Time)
-		if n := machine.Memory(cmd.Process.Pid); n > 0 {
+		if n := host.Memory(cmd.Process.Pid); n > 0 {
 			s[harness.Memory] = float64(n)
 		}
-		if n := machine.DiskUse(data); n > 0 {
+		if n := host.DiskUse(data); n > 0 {
 			s[harness.DiskBytes] = float64(n)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
@@ -21,15 +21,15 @@ type line struct {
 	Records     int    `json:"records"` // handled while the clock ran, in a median round
 	Bytes       int    `json:"bytes"`   // of their keys and values; 0 where the row counts something else
 	lineFigures
-	Limits      []lineFigures       `json:"limits"`       // the best first; empty in a row that has only Runnel
-	LimitMedian float64             `json:"limit_median"` // the seconds that the first limit needs for Records
-	RatioOf     string              `json:"ratio_of"`     // rate, p50 or time
-	Ratio       float64             `json:"ratio"`        // Runnel's speed divided by that of the first limit
-	RatioTo     string              `json:"ratio_to,omitempty"`
-	RateRatio   float64             `json:"rate_ratio,omitempty"` // Runnel's rate divided by its rate in the row RatioTo
-	Verified    bool                `json:"verified"`
-	ReadBack    int                 `json:"records_read_back"`
-	Environment machine.Environment `json:"environment"`
+	Limits      []lineFigures    `json:"limits"`       // the best first; empty in a row that has only Runnel
+	LimitMedian float64          `json:"limit_median"` // the seconds that the first limit needs for Records
+	RatioOf     string           `json:"ratio_of"`     // rate, p50 or time
+	Ratio       float64          `json:"ratio"`        // Runnel's speed divided by that of the first limit
+	RatioTo     string           `json:"ratio_to,omitempty"`
+	RateRatio   float64          `json:"rate_ratio,omitempty"` // Runnel's rate divided by its rate in the row RatioTo
+	Verified    bool             `json:"verified"`
+	ReadBack    int              `json:"records_read_back"`
+	Environment host.Environment `json:"environment"`
 }
 
 // lineFigures are the figures of one system in a line.

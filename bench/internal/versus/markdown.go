@@ -47,8 +47,12 @@ func (rep *report) markdown() string {
 	for _, s := range rep.Systems {
 		fmt.Fprintf(&b, "- **%s**: %s\n", strings.TrimSpace(s.Name+" "+s.Version), s.How)
 	}
+	machine := rep.Environment.String()
+	if rep.Environment.IsInMemory() {
+		machine += " **A sync does nothing on tmpfs. Choose a disk with `-dir`.**"
+	}
 	fmt.Fprintf(&b, "\n## Method\n\n- Command: `%s`, with `-time` %v and `-sustain` %v.\n- %v\n%s",
-		rep.commandLine(), rep.Time, rep.Sustain, rep.Environment, legend)
+		rep.commandLine(), rep.Time, rep.Sustain, machine, legend)
 	return b.String()
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // A contender is a system in one build of this program.
@@ -69,7 +70,7 @@ func measureAll(ctx context.Context, o *options, rep *report, progress io.Writer
 		return err
 	}
 	defer func() { err = errors.Join(err, stopProfiles()) }()
-	rep.Environment = machine.Describe(dir)
+	rep.Environment = host.Describe(dir)
 	for _, c := range r.contenders {
 		rep.Systems = append(rep.Systems, description{c.label, c.version(), c.How})
 	}
@@ -133,7 +134,7 @@ func (o *options) newTrial(r row, s System) trial {
 
 // checkSpace refuses a run that would fill the disk.
 func (o *options) checkSpace() error {
-	free, known := machine.FreeSpace(o.dir)
+	free, known := host.FreeSpace(o.dir)
 	var kept int64 // by the logs that are read
 	for _, r := range o.rows {
 		log := int64(r.Records) * int64(machine.RecordBound(store.KeySize+r.Size)) * 3 / 2
@@ -260,7 +261,7 @@ func (r *runner) withTrial(ctx context.Context, c *contender, row row, run func(
 		}
 		c.filled = t.Dir
 	}
-	if err := machine.SyncFileSystem(r.root); err != nil {
+	if err := host.SyncFileSystem(r.root); err != nil {
 		return err
 	}
 	return run(t)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
+	"github.com/runnelmq/runnel/internal/tool/chart"
 )
 
 // This file has the manual's tables of Nexmark, and of processors beside Flink.
@@ -34,7 +35,7 @@ func formatEvents(count float64) string {
 	if count == 0 {
 		return ""
 	}
-	return harness.Scaled(count, 1000, "", " k", " M")
+	return chart.Scaled(count, 1000, "", " k", " M")
 }
 
 // FlinkTables returns the tables as Markdown, with a link to their chart. It reads a file that -json has written, and fails if a

@@ -11,18 +11,18 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // A report holds everything that the tables and charts need.
 type report struct {
-	Command     string              `json:"command"`
-	Args        []string            `json:"args"`
-	Time        time.Duration       `json:"time_ns"`
-	Sustain     time.Duration       `json:"sustain_ns"`
-	Environment machine.Environment `json:"environment"`
-	Systems     []description       `json:"systems"`
-	Results     []result            `json:"results"`
+	Command     string           `json:"command"`
+	Args        []string         `json:"args"`
+	Time        time.Duration    `json:"time_ns"`
+	Sustain     time.Duration    `json:"sustain_ns"`
+	Environment host.Environment `json:"environment"`
+	Systems     []description    `json:"systems"`
+	Results     []result         `json:"results"`
 
 	known []System // all of this program, also those that were not measured
 }

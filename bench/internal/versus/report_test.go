@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/chart"
 )
 
 func measured(name string, role Role, rounds ...float64) entry {
@@ -52,9 +53,9 @@ func FuzzReport(f *testing.F) {
 		var rep report
 		if json.Unmarshal([]byte(text), &rep) == nil {
 			rep.markdown()
-			drawBars("", rep.flinkBars())
+			chart.Bars("", "", rep.flinkBars())
 			for _, panels := range rep.charts() {
-				drawSVG(panels)
+				chart.Lines(panels...)
 			}
 		}
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
 	"github.com/runnelmq/runnel/bench/systems/runnel"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -69,7 +70,7 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 		t.sample, err = s.Script(ctx, t.Row, store.Config{Dir: t.Dir, Address: t.Address}, t.Time)
 		return err
 	}
-	diskBefore, _ := machine.DiskCounts(t.Dir)
+	diskBefore, _ := host.DiskCounts(t.Dir)
 	if t.Reads() && !s.remote() {
 		if err := cacheFiles(t.Dir); err != nil {
 			return err

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 func TestMain(m *testing.M) {
@@ -65,7 +65,7 @@ func TestBadArguments(t *testing.T) {
 func TestFreeSpace(t *testing.T) {
 	o := kit.Must(parse(peersProgram, ownSystems, []string{"-large-log", "1PB"}, io.Discard))(t)
 	o.rows = slices.DeleteFunc(o.rows, func(r row) bool { return r.Name != "growth/log/large" })
-	if _, known := machine.FreeSpace(o.dir); !known {
+	if _, known := host.FreeSpace(o.dir); !known {
 		t.Skip("free space is not known here")
 	}
 	kit.Contains(t, fmt.Sprint(o.checkSpace()), "growth/log/large needs")

@@ -7,8 +7,8 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // fetch writes a log and times its first read. The time counts from the first Fetch on, when the client has connected.
@@ -18,12 +18,12 @@ func (t *trial) fetch() error {
 	}
 	var tally dataset.Tally
 	t.start()
-	cpuBefore := machine.OwnCPU()
+	cpuBefore := host.OwnCPU()
 	err := t.log.Scan(0, func(key, value []byte, offset int64) error {
 		tally.Add(key, value, offset)
 		if tally.Records == t.Records {
 			t.sample.SetRate(t.Records, time.Since(t.log.(store.Requester).FirstFetch()))
-			t.sample.SetRatio(harness.CPUPerRecord, int64(machine.OwnCPU()-cpuBefore), int64(t.Records))
+			t.sample.SetRatio(harness.CPUPerRecord, int64(host.OwnCPU()-cpuBefore), int64(t.Records))
 		}
 		return nil
 	})

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // send appends a caller's record number i. key is the caller's buffer.
@@ -159,10 +159,10 @@ func (t *trial) bulk() error {
 // countBulkBytes closes the log and compares all that the disk has written since before it was opened with all records.
 // A count during the clock would miss what is written later, or a second time.
 func (t *trial) countBulkBytes(diskBefore int64) error {
-	if err := errors.Join(t.close(), machine.SyncFileSystem(t.Dir)); err != nil {
+	if err := errors.Join(t.close(), host.SyncFileSystem(t.Dir)); err != nil {
 		return err
 	}
-	disk, _ := machine.DiskCounts(t.Dir)
+	disk, _ := host.DiskCounts(t.Dir)
 	records := int64(t.sample[harness.Verified])
 	t.sample.SetRatio(harness.DiskPerRecord, disk-diskBefore, records)
 	t.sample.SetRatio(harness.DiskPerByte, disk-diskBefore, records*int64(store.KeySize+t.Size))

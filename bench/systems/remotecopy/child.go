@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // A child is the process of an instance. It is killed when the trial ends.
@@ -75,7 +75,7 @@ func (c *child) readLog(lines *bufio.Scanner) {
 
 func (c *child) watchMemory() {
 	for c.survives(pollInterval) {
-		c.peakMemory.Store(max(c.peakMemory.Load(), machine.Memory(c.cmd.Process.Pid)))
+		c.peakMemory.Store(max(c.peakMemory.Load(), host.Memory(c.cmd.Process.Pid)))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
-	"github.com/runnelmq/runnel/bench/internal/machine"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/remote/bucket"
 )
@@ -69,7 +69,7 @@ func (e *engine) write(shard, first, n int) error {
 	return err
 }
 
-func (e *engine) cpu() time.Duration { return machine.CPU(os.Getpid()) }
+func (e *engine) cpu() time.Duration { return host.CPU(os.Getpid()) }
 
 func (e *engine) close() error { return e.Close() }
 
@@ -84,9 +84,9 @@ func (runnel) restore(t *trial, dir string, commit *request) (time.Duration, err
 	if commit != nil {
 		at = commit.arrived // its instant lies before that, and the next one after its answer
 	}
-	before := machine.CPU(os.Getpid())
+	before := host.CPU(os.Getpid())
 	_, err = stream.RestoreRemote(t.ctx, store, dir, at, stream.BackupOptions{})
-	return machine.CPU(os.Getpid()) - before, err
+	return host.CPU(os.Getpid()) - before, err
 }
 
 // read takes each partition for the shard of its number, unless there is only one.

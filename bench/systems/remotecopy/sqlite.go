@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/dataset"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/internal/test/realminio"
+	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
 // sqlite is SQLite's shell, with Litestream beside it. Neither is a dependency of this module.
@@ -110,9 +110,9 @@ func (s *shell) write(shard, first, n int) error {
 }
 
 func (s *shell) cpu() time.Duration {
-	total := machine.CPU(s.sqlite.Process.Pid)
+	total := host.CPU(s.sqlite.Process.Pid)
 	if s.litestream != nil {
-		total += machine.CPU(s.litestream.Process.Pid)
+		total += host.CPU(s.litestream.Process.Pid)
 	}
 	return total
 }

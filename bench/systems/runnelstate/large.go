@@ -10,8 +10,8 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/internal/usage"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 )
@@ -178,7 +178,7 @@ func (t task) verify(v *state.View) error {
 // watchMemory samples the process's memory until peakGain is called. That returns the peak, less the memory at the start.
 func watchMemory() (peakGain func() int64) {
 	debug.FreeOSMemory() // the processor would get the garbage of Open for free
-	before := machine.Memory(os.Getpid())
+	before := host.Memory(os.Getpid())
 	peak := watchPeak()
 	return func() int64 { return max(peak()-before, 0) }
 }
@@ -189,7 +189,7 @@ func watchPeak() func() int64 {
 	result := make(chan int64)
 	go func() {
 		for peak := int64(0); ; {
-			peak = max(peak, machine.Memory(os.Getpid()))
+			peak = max(peak, host.Memory(os.Getpid()))
 			select {
 			case result <- peak:
 				return

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/internal/usage"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 )
@@ -47,7 +47,7 @@ func (in instance) workAndRest(ctx context.Context, client stream.Client, out *j
 		return err
 	}
 	sample[harness.PeakMemory] = float64(peak())
-	sample[harness.PeakResident] = float64(machine.PeakResident(os.Getpid()))
+	sample[harness.PeakResident] = float64(host.PeakResident(os.Getpid()))
 
 	// A cache writes its last changes up to a minute later. The rest is longer than that if -time has its default.
 	restedAt := time.Now().Add(in.IdleTime * 13 / 2)
@@ -88,14 +88,14 @@ func (in instance) countIdleWrites(ctx context.Context, admin stream.Admin, samp
 		return err
 	}
 	// A write to a page that is dirty already would not count.
-	if err := machine.SyncFileSystem(in.Dir); err != nil {
+	if err := host.SyncFileSystem(in.Dir); err != nil {
 		return err
 	}
-	bytesBefore, _ := machine.OwnWrites()
+	bytesBefore, _ := host.OwnWrites()
 	if !chans.Sleep(ctx, in.IdleTime) {
 		return ctx.Err()
 	}
-	if bytes, known := machine.OwnWrites(); known && bytesBefore > 0 { // a file system in memory counts nothing
+	if bytes, known := host.OwnWrites(); known && bytesBefore > 0 { // a file system in memory counts nothing
 		sample[harness.IdleBytes] = float64(bytes - bytesBefore)
 	}
 	records, err := in.stateRecords(ctx, admin)

@@ -13,9 +13,9 @@ import (
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
 	"github.com/runnelmq/runnel/bench/internal/harness"
-	"github.com/runnelmq/runnel/bench/internal/machine"
 	"github.com/runnelmq/runnel/bench/peers/systems/sqlite"
 	"github.com/runnelmq/runnel/bench/store"
+	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/job"
@@ -67,9 +67,9 @@ func Measure(ctx context.Context, _ catalog.Row, c store.Config, d time.Duration
 		return nil, err
 	}
 	sleep(working, d/2) // the journal postpones the syncs of those jobs by 10 s
-	before := machine.OwnCPU()
+	before := host.OwnCPU()
 	sleep(working, d)
-	sample := harness.Sample{harness.IdleCPU: float64(machine.OwnCPU()-before) / d.Seconds(), harness.Verified: 2 * queues}
+	sample := harness.Sample{harness.IdleCPU: float64(host.OwnCPU()-before) / d.Seconds(), harness.Verified: 2 * queues}
 	return sample, s.runJobs(working)
 }
 

@@ -1,4 +1,4 @@
-package machine
+package host
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ func deviceOf(dir string) string {
 
 // statField returns a number from a device's statistics, or 0 if it is missing.
 func statField(device string, index int) int64 {
-	fields := strings.Fields(readText(filepath.Join(device, "stat")))
+	fields := strings.Fields(ReadText(filepath.Join(device, "stat")))
 	if len(fields) <= index {
 		return 0
 	}
@@ -41,7 +41,7 @@ func DiskCounts(dir string) (bytes, flushes int64) {
 		return 0, 0
 	}
 	disk := device
-	if readText(filepath.Join(device, "partition")) != "" {
+	if ReadText(filepath.Join(device, "partition")) != "" {
 		disk = filepath.Dir(device) // only a whole disk counts flushes
 	}
 	return statField(device, sectorsWritten) * sectorSize, statField(disk, flushRequests)
@@ -54,14 +54,14 @@ func describeFileSystem(dir string) string {
 	if device == "" {
 		return description
 	}
-	switch readText(filepath.Join("/sys/fs/ext4", filepath.Base(device), "journal_task")) {
+	switch ReadText(filepath.Join("/sys/fs/ext4", filepath.Base(device), "journal_task")) {
 	case "": // another file system
 	case "<none>":
 		description = "ext4 without a journal"
 	default:
 		description = "ext4 with its journal"
 	}
-	switch readText(filepath.Join(device, "loop", "dio")) {
+	switch ReadText(filepath.Join(device, "loop", "dio")) {
 	case "0":
 		description += " on a loop device without direct I/O"
 	case "1":
@@ -97,4 +97,25 @@ func DiskUse(dir string) (bytes int64) {
 		return nil
 	})
 	return bytes
+}
+
+// fileSystem names the file system of a directory.
+func fileSystem(dir string) string {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil {
+		return ""
+	}
+	switch int64(st.Type) {
+	case unix.EXT4_SUPER_MAGIC:
+		return "ext2/3/4"
+	case unix.XFS_SUPER_MAGIC:
+		return "xfs"
+	case unix.BTRFS_SUPER_MAGIC:
+		return "btrfs"
+	case unix.TMPFS_MAGIC:
+		return "tmpfs"
+	case unix.OVERLAYFS_SUPER_MAGIC:
+		return "overlay"
+	}
+	return ""
 }

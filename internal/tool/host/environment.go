@@ -1,6 +1,7 @@
-// Package machine holds the limits of the benchmarks: the least code that encodes, stores, syncs and decodes records.
-// It also describes the host and reads its counters.
-package machine
+// Package host describes the machine and reads its counters, for the benchmarks and for runnel perf.
+//
+// It imports nothing of the module: a comparison of two commits copies it into both, with the benchmarks.
+package host
 
 import (
 	"cmp"
@@ -33,10 +34,9 @@ func Describe(dir string) Environment {
 
 // String is the line that stands beside every table of figures.
 func (e Environment) String() string {
-	line := fmt.Sprintf("%d of %d CPUs (%s), %s/%s %s, %s, %s.", e.GOMAXPROCS, e.CPUs, cmp.Or(e.CPU, "unknown"),
+	return fmt.Sprintf("%d of %d CPUs (%s), %s/%s %s, %s, %s.", e.GOMAXPROCS, e.CPUs, cmp.Or(e.CPU, "unknown"),
 		e.OS, e.Arch, e.Kernel, cmp.Or(e.FileSystem, e.Dir), e.Go)
-	if e.FileSystem == "tmpfs" {
-		line += " **A sync does nothing on tmpfs. Choose a disk with `-dir`.**"
-	}
-	return line
 }
+
+// IsInMemory reports whether the directory is on tmpfs, where a sync does nothing.
+func (e Environment) IsInMemory() bool { return e.FileSystem == "tmpfs" }

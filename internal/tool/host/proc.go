@@ -1,4 +1,4 @@
-package machine
+package host
 
 import (
 	"fmt"
@@ -41,7 +41,7 @@ func statusBytes(pid int, name string) int64 {
 func CPU(pid int) time.Duration {
 	// The fields are counted from the end of the program's name, which may contain spaces.
 	const userField, systemField, tick = 11, 12, 10 * time.Millisecond
-	stat := readText(fmt.Sprintf("/proc/%d/stat", pid))
+	stat := ReadText(fmt.Sprintf("/proc/%d/stat", pid))
 	fields := strings.Fields(stat[strings.LastIndex(stat, ")")+1:])
 	if len(fields) <= systemField {
 		return 0
@@ -57,10 +57,10 @@ func OpenFiles() int {
 	return len(files)
 }
 
-func kernel() string { return readText("/proc/sys/kernel/osrelease") }
+func kernel() string { return ReadText("/proc/sys/kernel/osrelease") }
 
-// readText returns a file's text without surrounding space, or "" if it cannot be read.
-func readText(file string) string {
+// ReadText returns a file's text without surrounding space, or "" if it cannot be read.
+func ReadText(file string) string {
 	text, _ := os.ReadFile(file)
 	return strings.TrimSpace(string(text))
 }

@@ -1,14 +1,11 @@
 //go:build !linux
 
-package machine
+package host
 
 // DiskCounts are not known here.
 func DiskCounts(string) (bytes, flushes int64) { return 0, 0 }
 
-// Syncs are not counted here.
-func Syncs() int64 { return 0 }
-
-func describeFileSystem(dir string) string { return fileSystem(dir) }
+func describeFileSystem(string) string { return "" }
 
 // SyncFileSystem does nothing here.
 func SyncFileSystem(string) error { return nil }
