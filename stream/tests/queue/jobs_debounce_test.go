@@ -146,3 +146,18 @@ func TestCancelReachesAnOverdueJob(t *testing.T) {
 		r.jobs(stream.JobFilter{})
 	})
 }
+
+// A replacement frees the slot of the job that it replaces. A job that the queue reads together with both must get that slot.
+func TestReplacementPassesOnTheSlotWithinABatch(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{PerKey: 1})
+		records := []stream.Record{
+			jobRecord("old", stream.JobID("doc")), jobRecord("plain"), jobRecord("new", stream.JobID("doc"), stream.Replace(0), in(time.Hour)),
+		}
+		for i := range records {
+			records[i].Key = []byte("key")
+		}
+		kit.Must(r.producer().ProduceAll(r.ctx, records, nil))(t)
+		r.take(q, "plain#1")
+	})
+}
