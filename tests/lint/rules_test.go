@@ -32,7 +32,6 @@ var layers = map[string]int{
 
 	"internal/storage/…":     0,
 	"internal/tool/chart":    0,
-	"internal/tool/host":     0,
 	"internal/tool/stats":    0,
 	"internal/tool/notation": 0,
 
@@ -61,10 +60,12 @@ var layers = map[string]int{
 	"internal/processor/…":      4,
 	"stream/state":              4,
 	"internal/tool":             4,
+	"internal/tool/host":        4,
 	"internal/tool/move":        4,
 	"internal/tool/offline":     4,
 	"internal/tool/ops":         4,
 	"internal/tool/pages":       4,
+	"internal/tool/perf/…":      4,
 	"internal/test":             4,
 	"internal/test/backendtest": 4,
 	"internal/test/history":     4,
@@ -191,8 +192,10 @@ var sameLayer = map[string][]string{
 	"internal/tool/ops": append(processorParts("look", "export", "repair", "form", "advice", "placement"),
 		"internal/tool/move", "stream/cron"),
 
-	"stream/web":          {"internal/tool/pages", "internal/tool/ops"},
-	"internal/tool/pages": append(processorParts("look", "form"), "internal/tool/ops"),
+	"internal/tool/perf":       {"internal/tool/perf/round", "internal/tool/perf/workload", "internal/tool/host"},
+	"internal/tool/perf/round": {"internal/tool/perf/workload", "internal/tool/host"},
+	"stream/web":               {"internal/tool/pages", "internal/tool/ops"},
+	"internal/tool/pages":      append(processorParts("look", "form"), "internal/tool/ops"),
 
 	"internal/test/backendtest": {"stream/cluster", "stream/wire", "internal/workers/elected", "internal/test/realkafka"},
 	"internal/test/storedflows": {"stream/job"},

@@ -64,3 +64,28 @@ func ReadText(file string) string {
 	text, _ := os.ReadFile(file)
 	return strings.TrimSpace(string(text))
 }
+
+// A Load is how long all CPUs of the machine have been busy, and how long they have existed, in the kernel's ticks.
+type Load struct{ busy, all int64 }
+
+// LoadNow returns the load so far. It is zero on a host without /proc.
+func LoadNow() (l Load) {
+	// The fields are user, nice, system, idle, iowait, irq, softirq and steal. Later ones repeat parts of those.
+	const idle, waitingForDisk, known = 3, 4, 8
+	line, _, _ := strings.Cut(ReadText("/proc/stat"), "\n")
+	for i, field := range strings.Fields(strings.TrimPrefix(line, "cpu")) {
+		ticks, _ := strconv.ParseInt(field, 10, 64)
+		if i < known {
+			l.all += ticks
+		}
+		if i < known && i != idle && i != waitingForDisk {
+			l.busy += ticks
+		}
+	}
+	return l
+}
+
+// BusySince returns the share of the CPUs that all processes together have used since an earlier load, or 0 if that is not known.
+func (l Load) BusySince(earlier Load) float64 {
+	return float64(l.busy-earlier.busy) / float64(max(l.all-earlier.all, 1))
+}

@@ -21,12 +21,25 @@ type Histogram struct {
 }
 
 // Add counts a duration, which must not be negative.
-func (h *Histogram) Add(d time.Duration) {
+func (h *Histogram) Add(d time.Duration) { h.AddTimes(d, 1) }
+
+// AddTimes counts a duration n times, which is at least once.
+func (h *Histogram) AddTimes(d time.Duration, n int64) {
 	droppedBits := max(bits.Len64(uint64(d))-keptBits, 0)
-	h.buckets[droppedBits*bucketsPerDoubling+int(d>>droppedBits)]++
-	h.count++
-	h.sum += float64(d)
+	h.buckets[droppedBits*bucketsPerDoubling+int(d>>droppedBits)] += n
+	h.count += n
+	h.sum += float64(d) * float64(n)
 	h.max = max(h.max, d)
+}
+
+// Merge counts all durations of another histogram.
+func (h *Histogram) Merge(other *Histogram) {
+	for bucket, n := range other.buckets[:] {
+		h.buckets[bucket] += n
+	}
+	h.count += other.count
+	h.sum += other.sum
+	h.max = max(h.max, other.max)
 }
 
 // Count returns the number of durations.
