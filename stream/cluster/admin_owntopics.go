@@ -40,6 +40,18 @@ func (a admin) IsKafka(ctx context.Context) (bool, error) {
 	return !isRunnel, err
 }
 
+// InSyncReplicas returns how many replicas of a topic's first partition are in sync. With it, runnel perf says what a record survives.
+func (a admin) InSyncReplicas(ctx context.Context, topic string) (int, error) {
+	m, err := a.conn.metadata(ctx, []string{topic})
+	if err == nil {
+		err = m.check(stream.TopicPartition{Topic: topic})
+	}
+	if err != nil {
+		return 0, err
+	}
+	return m[topic].inSync[0], nil
+}
+
 // TopicSettings implements owntopic.Cluster.
 func (a admin) TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error) {
 	return a.conn.settings(ctx, topicResource(topic))
