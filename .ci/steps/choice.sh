@@ -34,12 +34,13 @@ exercised=(
   internal/workers/elected/tests "$queues"
   internal/copies/replica/tests 'internal/copies/... stream/remote'
   internal/tool/move/tests 'internal/tool/move'
+  internal/tool/perf 'internal/tool/perf/... internal/tool/chart internal/tool/host internal/tool/stats'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile
     examples/relay/... internal/bound'
   stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture"
   stream/web 'internal/tool/pages'
   cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture'
-  bench/internal/versus 'bench bench/internal/... bench/nexmark bench/store bench/systems/...'
+  bench/internal/versus 'bench bench/internal/... bench/nexmark bench/store bench/systems/... internal/tool/chart internal/tool/host'
 )
 
 # Pairs of a suite, and the packages that it covers.

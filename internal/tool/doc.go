@@ -5,6 +5,7 @@
 //	move       the copy to a cluster, its journal and the switch; it links no Kafka client
 //	offline    verify, repair, dump and import, on files that no engine has open
 //	notation   times and escapes as the command and the page read and write them
+//	perf       runnel perf run: a workload in rounds, with sweeps, searches and their report
 //	chart      charts and short figures, for runnel perf and the benchmarks
 //	host       the machine's description and counters, for runnel perf and the benchmarks
 //	stats      medians and percentiles, for runnel perf and the benchmarks

@@ -1,0 +1,88 @@
+package round
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/host"
+)
+
+// A measurement collects the counters of the measured phase.
+type measurement struct {
+	*round
+	series []counts
+	step   time.Duration // between two of the series
+	// caughtUp is when the readers had worked off the backlog, or nil.
+	caughtUp *counts
+	isCut    bool
+
+	cpu  time.Duration // at first that of the whole process, and then that of the phase
+	load host.Load
+	busy float64
+}
+
+// A series has a moment in each firstStep, and fewer once that would be more than maxSeries.
+const (
+	firstStep = 100 * time.Millisecond
+	maxSeries = 400
+)
+
+// begin starts the measurement, or starts it again.
+func (m *measurement) begin() {
+	m.series = []counts{m.count()}
+	m.step = firstStep
+	m.cpu = host.OwnCPU()
+	m.load = host.LoadNow()
+}
+
+func (m *measurement) run(ctx context.Context) {
+	w := m.Workload
+	if m.backlog > 0 {
+		// Readers that have caught up are still behind by what is under way.
+		left := int64(max(float64(m.backlog)*(1-w.DrainShare), min(w.Rate*leastLead.Seconds(), float64(m.backlog)/10)))
+		m.watch(ctx, "catching up", m.full.c, func(c counts) bool {
+			m.note(c)
+			isBacklogRead := c.delivered >= int64(float64(m.backlog)*w.DrainShare)
+			if isBacklogRead && (w.Rate == 0 || c.sent-c.delivered <= left+m.underWay()) {
+				m.caughtUp = &c
+			}
+			return m.caughtUp != nil
+		})
+		m.until.Store(int64(m.now() + w.Duration))
+	}
+	end := time.Duration(m.until.Load())
+	m.watchUntil(ctx, "measuring", end, m.full.c, func(c counts) bool {
+		m.note(c)
+		return false
+	})
+
+	last := m.count()
+	m.until.Store(int64(min(last.at, end)))
+	m.isCut = last.at < end
+	m.cpu = host.OwnCPU() - m.cpu
+	m.busy = host.LoadNow().BusySince(m.load)
+	if n := len(m.series); n > 1 && last.at-m.series[n-1].at < m.step/2 {
+		m.series = m.series[:n-1] // a very short step would have a wild rate
+	}
+	m.series = append(m.series, last)
+}
+
+// underWay returns how many records may wait in a system that keeps up, because they are in open transactions or in work.
+func (r *round) underWay() int64 {
+	w := r.Workload
+	return r.producerCount()*int64(w.Transaction+1) + int64(w.Topics)*int64(w.Members)*int64(w.Workers)
+}
+
+func (m *measurement) note(c counts) {
+	if c.at-m.series[len(m.series)-1].at < m.step {
+		return
+	}
+	m.series = append(m.series, c)
+	if len(m.series) > maxSeries {
+		for i := range (len(m.series) + 1) / 2 {
+			m.series[i] = m.series[2*i]
+		}
+		m.series = m.series[:(len(m.series)+1)/2]
+		m.step *= 2
+	}
+}

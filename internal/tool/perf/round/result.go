@@ -1,0 +1,160 @@
+package round
+
+import (
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/tool/stats"
+)
+
+// A Result is what one round has measured. Rates are in records a second, and durations in JSON are nanoseconds.
+type Result struct {
+	// Offered is the rate of the workload, or 0.
+	Offered float64 `json:"offered_per_second"`
+	Seconds float64 `json:"seconds"`
+	// Rate counts the records that were both acknowledged and read by each group.
+	Rate           float64 `json:"records_per_second"`
+	BytesPerSecond float64 `json:"bytes_per_second"` // of keys and values, before compression
+	// Lasts is false if the records that were due and not yet read grew in number.
+	Lasts bool `json:"lasts"`
+	// Ack and Delivery are nil if no record was due in the measurement. Delivery is also nil without a group.
+	Ack      *Latency `json:"ack_ns"`
+	Delivery *Latency `json:"delivery_ns"`
+	// CatchUp is nil without a backlog, and if the readers did not catch up.
+	CatchUp *CatchUp `json:"catch_up,omitzero"`
+	// Checked counts the records of the whole round. Each reached each group once, and in order unless the group is a queue.
+	Checked int64 `json:"checked_records"`
+
+	// CPUSeconds is the time of this process, or 0 where that is not known.
+	CPUSeconds float64 `json:"cpu_seconds"`
+	// MachineBusy is the share of the machine's CPUs that all processes used, or 0 where that is not known.
+	MachineBusy float64  `json:"machine_busy"`
+	Series      []Moment `json:"series"`
+
+	Signs      Signs       `json:"-"`
+	Histograms *Histograms `json:"-"`
+}
+
+// Signs say what has limited a round.
+type Signs struct {
+	// IsCut says that MaxRecords ended the measurement.
+	IsCut bool
+	// Idle is the share of their time in which the producers waited, for a record's time or for the target.
+	Idle float64
+	// AreReadersBehind says that more records waited for a reader than for their acknowledgement.
+	AreReadersBehind bool
+	// Oversleep is the p99 of how late a producer woke for a record.
+	Oversleep time.Duration
+	// JobTime is how long a job took on average, or 0.
+	JobTime time.Duration
+}
+
+// A Latency sums up times from when records were due. Its percentiles are up to 1/64 too high.
+type Latency struct {
+	Mean time.Duration `json:"avg"`
+	P50  time.Duration `json:"p50"`
+	P95  time.Duration `json:"p95"`
+	P99  time.Duration `json:"p99"`
+	P999 time.Duration `json:"p99_9"`
+	Max  time.Duration `json:"max"`
+}
+
+// LatencyOf returns nil for an empty histogram.
+func LatencyOf(h *stats.Histogram) *Latency {
+	if h.Count() == 0 {
+		return nil
+	}
+	return &Latency{h.Mean(), h.Quantile(500), h.Quantile(950), h.Quantile(990), h.Quantile(999), h.Max()}
+}
+
+// CatchUp says how the readers worked off a backlog.
+type CatchUp struct {
+	Seconds float64 `json:"seconds"`
+	Rate    float64 `json:"records_per_second"`
+}
+
+// A Moment has the rates since the moment before it.
+type Moment struct {
+	Seconds      float64 `json:"seconds"`
+	Acknowledged float64 `json:"acknowledged_per_second"`
+	Delivered    float64 `json:"delivered_per_second"` // to the slowest group
+	Backlog      int64   `json:"backlog"`              // the records that were due, and not yet acknowledged and read
+}
+
+func (m *measurement) result(size float64) (Result, error) {
+	first, last := m.series[0], m.series[len(m.series)-1]
+	seconds := (last.at - first.at).Seconds()
+	if m.isCut && seconds < tick.Seconds() {
+		return Result{}, ErrNoRoom
+	}
+	records := m.finished(last) - m.finished(first)
+	if m.Workload.Rate > 0 { // more than was due is left over from the warm-up
+		records = min(records, last.owed-first.owed)
+	}
+	sum := m.meters.sum()
+	result := Result{
+		Offered: m.Workload.Rate, Seconds: seconds, Rate: float64(records) / seconds, BytesPerSecond: float64(records) * size / seconds,
+		Lasts: m.lasts(), Ack: LatencyOf(&sum.ack), Delivery: LatencyOf(&sum.delivery), Checked: m.count().sent,
+		CPUSeconds: m.cpu.Seconds(), MachineBusy: m.busy, Series: m.moments(), Histograms: &sum.Histograms,
+		Signs: Signs{
+			IsCut: m.isCut, Idle: (last.idle - first.idle).Seconds() / seconds / float64(m.producerCount()),
+			AreReadersBehind: m.areReadersBehind(), Oversleep: sum.oversleep.Quantile(990),
+			JobTime: time.Duration(m.jobNanos.Load() / max(m.jobs.Load(), 1)),
+		},
+	}
+	if c := m.caughtUp; c != nil {
+		took := (c.at - first.at).Seconds()
+		result.CatchUp = &CatchUp{Seconds: took, Rate: float64(c.delivered) / took}
+	}
+	return result, nil
+}
+
+func (m *measurement) backlogAt(c counts) int64 { return max(c.owed-m.finished(c), 0) }
+
+func (m *measurement) moments() (moments []Moment) {
+	for i, c := range m.series[1:] {
+		before := m.series[i]
+		seconds := (c.at - before.at).Seconds()
+		moments = append(moments, Moment{
+			Seconds: (c.at - m.series[0].at).Seconds(), Backlog: m.backlogAt(c),
+			Acknowledged: float64(c.acknowledged-before.acknowledged) / seconds, Delivered: float64(c.delivered-before.delivered) / seconds,
+		})
+	}
+	return moments
+}
+
+// lasts compares the least backlog of the last third of the measurement with that of the first. So a stall that is made up for is no
+// growth. A growth of a hundredth of the records between the thirds is noise.
+func (m *measurement) lasts() bool {
+	if m.backlog > 0 && m.caughtUp == nil {
+		return false
+	}
+	if m.Workload.Rate == 0 {
+		return true
+	}
+	series := m.series
+	if m.caughtUp != nil {
+		after := slices.IndexFunc(series, func(c counts) bool { return c.at >= m.caughtUp.at })
+		series = series[after:]
+	}
+	third := (len(series) + 2) / 3
+	least := func(part []counts) int64 {
+		least := int64(never)
+		for _, c := range part {
+			least = min(least, m.backlogAt(c))
+		}
+		return least
+	}
+	late := series[len(series)-third:]
+	growth := least(late) - least(series[:third])
+	return growth <= (late[0].owed-series[0].owed)/100+m.producerCount()*int64(m.Workload.Transaction+1)
+}
+
+func (m *measurement) areReadersBehind() bool {
+	var unread, unacknowledged int64
+	for _, c := range m.series {
+		unread += c.acknowledged - c.delivered
+		unacknowledged += c.owed - c.acknowledged
+	}
+	return m.Workload.Groups > 0 && unread > unacknowledged
+}

@@ -1,0 +1,193 @@
+package perf
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/tool/host"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// namePrefix begins the names of all topics, groups and directories of a run.
+const namePrefix = "runnel-perf-"
+
+// A Kind says what a target is.
+type Kind string
+
+// The kinds.
+const (
+	Embedded Kind = "Runnel in this process"
+	Server   Kind = "a Runnel server"
+	Kafka    Kind = "Apache Kafka"
+)
+
+// TargetInfo describes a target.
+type TargetInfo struct {
+	Name       string `json:"name"`
+	Kind       Kind   `json:"kind"`
+	FileSystem string `json:"file_system,omitzero"` // of a directory, where that is known
+	MaxDisk    int64  `json:"max_disk_bytes"`
+}
+
+func (t TargetInfo) describe() string {
+	if t.FileSystem != "" {
+		return fmt.Sprintf("%s, on %s", t.Kind, t.FileSystem)
+	}
+	return string(t.Kind)
+}
+
+// A site is a target that is ready for rounds.
+type site struct {
+	Target
+	info TargetInfo
+	// existing is the directory at or above a directory's name that was there before the run.
+	existing   string
+	isInMemory bool
+	// These two are of a new topic on Kafka.
+	replicas  int
+	isFlushed bool
+}
+
+// kafkaAdmin is what the admin of a cluster's client has beyond stream.Admin.
+type kafkaAdmin interface {
+	IsKafka(context.Context) (bool, error)
+	InSyncReplicas(ctx context.Context, topic string) (int, error)
+	TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error)
+}
+
+// prepare finds out what a target is. It returns the names that other runs have there.
+func (s *site) prepare(ctx context.Context, prefix string) (others []string, err error) {
+	if s.Connect == nil {
+		return s.prepareDirectory()
+	}
+	s.info.Kind = Server
+	err = s.withClient(ctx, Needs{}, func(client stream.Client) error {
+		if admin, ok := client.Admin().(kafkaAdmin); ok {
+			isKafka, err := admin.IsKafka(ctx)
+			if err != nil {
+				return err
+			}
+			if isKafka {
+				s.info.Kind = Kafka
+			}
+		}
+		topics, _ := client.Admin().Topics(ctx) // the run needs no right to list them
+		for _, t := range topics {
+			others = append(others, t.Name)
+		}
+		return nil
+	})
+	if err == nil && s.info.Kind == Kafka {
+		err = s.withClient(ctx, Needs{IsKafka: true}, func(client stream.Client) error { return s.probeKafka(ctx, client, prefix+"-probe") })
+	}
+	return slices.DeleteFunc(others, isNotOfARun), err
+}
+
+func isNotOfARun(name string) bool { return !strings.HasPrefix(name, namePrefix) }
+
+func (s *site) prepareDirectory() (others []string, err error) {
+	s.info.Kind = Embedded
+	if s.existing, err = nearestDirectory(s.Name); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(s.Name, 0o777); err != nil {
+		return nil, err
+	}
+	machine := host.Describe(s.Name)
+	s.info.FileSystem = machine.FileSystem
+	s.isInMemory = machine.IsInMemory()
+	entries, _ := os.ReadDir(s.Name) // the run needs no right to list them
+	for _, e := range entries {
+		others = append(others, e.Name())
+	}
+	return slices.DeleteFunc(others, isNotOfARun), nil
+}
+
+// release removes the directories that prepare has made, unless they have got other files.
+func (s *site) release() {
+	if s.existing == "" {
+		return
+	}
+	for dir := filepath.Clean(s.Name); dir != filepath.Clean(s.existing) && os.Remove(dir) == nil; {
+		dir = filepath.Dir(dir)
+	}
+}
+
+// probeKafka creates a topic, to see which replicas and settings the cluster gives it.
+func (s *site) probeKafka(ctx context.Context, client stream.Client, topic string) (err error) {
+	uninterrupted := context.WithoutCancel(ctx)
+	if err := client.Admin().CreateTopic(uninterrupted, topic, stream.TopicConfig{}); err != nil {
+		return fmt.Errorf("creating the topic %s: %w", topic, err)
+	}
+	defer func() {
+		if failure := client.Admin().DeleteTopic(uninterrupted, topic); failure != nil {
+			err = errors.Join(err, fmt.Errorf("the run must be able to delete its topics, and %s is left: %w", topic, failure))
+		}
+	}()
+	admin := client.Admin().(kafkaAdmin)
+	if s.replicas, err = admin.InSyncReplicas(ctx, topic); err != nil {
+		return err
+	}
+	settings, _, err := admin.TopicSettings(ctx, topic)
+	s.isFlushed = settings["flush.messages"] == "1"
+	return err
+}
+
+// withClient calls fn with a new client. In a directory, that is an engine in a new directory below it, which is removed afterwards.
+func (s *site) withClient(ctx context.Context, n Needs, fn func(stream.Client) error) error {
+	if s.Connect != nil {
+		client, err := s.Connect(ctx, n)
+		if err != nil {
+			return err
+		}
+		return cmp.Or(fn(client), client.Close())
+	}
+	dir, err := os.MkdirTemp(s.Name, namePrefix)
+	if err != nil {
+		return err
+	}
+	engine, err := stream.Open(dir, nil)
+	if err == nil {
+		err = cmp.Or(fn(engine), engine.Close())
+	}
+	return errors.Join(err, os.RemoveAll(dir))
+}
+
+// survivesPowerCut begins what survives returns for a record that is synced.
+const survivesPowerCut = "a power cut"
+
+// survives says what an acknowledged record survives.
+func (s *site) survives(acks stream.Acks) string {
+	switch {
+	case acks == stream.AcksNone:
+		return "nothing for sure, since no write is waited for"
+	case s.info.Kind == Kafka:
+		return s.survivesOnKafka(acks)
+	case s.isInMemory:
+		return "a crash of the process, but no reboot: tmpfs is memory"
+	case acks == stream.AcksWritten:
+		return "a crash of the process, but no power cut: it is written, and not synced"
+	}
+	return survivesPowerCut + ", but not the loss of the disk: it is synced, on one machine"
+}
+
+func (s *site) survivesOnKafka(acks stream.Acks) string {
+	isReplicated := s.replicas > 1 && acks == stream.AcksSynced
+	switch {
+	case isReplicated && s.isFlushed:
+		return fmt.Sprintf("%s, and the loss of a broker: it is synced, on %d replicas", survivesPowerCut, s.replicas)
+	case isReplicated:
+		return fmt.Sprintf("the loss of a broker, but no power cut of all: it is written on %d replicas, and not synced", s.replicas)
+	case s.replicas > 1:
+		return "no change of its partition's leader, since the other replicas are not waited for"
+	case s.isFlushed:
+		return survivesPowerCut + ", but not the loss of the disk: it is synced, on one broker"
+	}
+	return "a crash of the broker, but no power cut: it is written on one broker, and not synced"
+}
