@@ -51,9 +51,12 @@ var flagSynonyms = map[string]map[string]string{
 	"runnel topics alter":  {"add-config": "config", "set": "config"},
 	"runnel state import":  {"key-column": "key-field", "value-column": "value-field"},
 	"runnel move":          {"bootstrap-server": "to", "brokers": "to"},
-	"runnel perf produce":  {"bootstrap-server": "servers", "command-property": "property"},
-	"runnel perf consume":  {"bootstrap-server": "servers", "broker-list": "servers", "command-property": "property"},
-	"runnel perf e2e":      {"bootstrap-server": "servers"},
+	"runnel perf run":      {"bootstrap-server": "servers", "throughput": "rate", "compression-type": "compression"},
+	"runnel perf produce":  {"bootstrap-server": "servers", "command-property": "property", "producer.config": "command-config"},
+	"runnel perf consume": {
+		"bootstrap-server": "servers", "broker-list": "servers", "command-property": "property", "consumer.config": "command-config",
+	},
+	"runnel perf e2e": {"bootstrap-server": "servers", "command-property": "property"},
 }
 
 // acceptSynonyms applies flagSynonyms to a command and to those below it.

@@ -20,19 +20,23 @@ func perfCommand(a *app) *cobra.Command {
 		Use: "perf", Short: "Measure throughput and latency",
 		Long: `Measure throughput and latency
 
+perf run takes a whole workload, sweeps a setting, and finds the highest rate that lasts. The rest of this text is about
+produce, consume and e2e, which take the command lines of Kafka's tools.
+
 If a program has the directory open, the measurement runs inside it, and competes with its work.
 With --servers it runs here, against a Runnel server or a Kafka cluster.
-Sizes count keys and values before compression. Percentiles cover every record, and are up to 1/64 too high.
+Sizes count keys and values before compression. Percentiles are up to 1/64 too high.
 
 Latency counts from the call that sends a record. A stall also keeps later records from being sent, which that hides.
 So with --throughput, each result also has the delay from when the records were due. It includes the error of
 the system's timers, which can be a millisecond. It grows steadily if the throughput cannot be kept.`,
-		Example: `  runnel perf produce ./scratch --topic test --num-records 1000000
+		Example: `  runnel perf run ./scratch
+  runnel perf produce ./scratch --topic test --num-records 1000000
   runnel perf consume ./scratch --topic test
   runnel perf e2e ./scratch --topic test`,
-		RunE: func(c *cobra.Command, _ []string) error { return usageError(c, "choose produce, consume or e2e") },
+		RunE: func(c *cobra.Command, _ []string) error { return usageError(c, "choose run, produce, consume or e2e") },
 	}
-	c.AddCommand(perfProduceCommand(a), perfConsumeCommand(a), perfEndToEndCommand(a))
+	c.AddCommand(perfRunCommand(a), perfProduceCommand(a), perfConsumeCommand(a), perfEndToEndCommand(a))
 	return c
 }
 
@@ -43,6 +47,7 @@ func perfProduceCommand(a *app) *cobra.Command {
 
 Values are random capital letters, or those of --payload-file. Latency runs from the call to the acknowledgement.
 Without --throughput the producer's buffer can fill, and latency then includes the time spent there.
+Up to 32 small records in a row are then timed as one, from the first call to the last acknowledgement.
 Inside a running program, the file may have up to 130 000 values and 24 MiB.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.
 
@@ -50,7 +55,8 @@ With --servers, each partition has one batch in flight, whatever max.in.flight.r
 For a distant broker, use --batch-size 1000000, the client's own default. At most about 15 s of records are buffered.
 The check of an existing topic needs the right to read it.
 
---producer-props and --command-property are --property, and each takes several settings. These are known:
+--producer-props and --command-property are --property, and each takes several settings.
+--producer.config is --command-config. These settings are known:
 `+wrapNames(producerProperties),
 		`runnel perf produce ./scratch --topic test --num-records 1000000 --record-size 100
 runnel perf produce ./scratch --topic test --throughput 50000 --producer-props acks=1 buffer.memory=67108864
@@ -59,9 +65,13 @@ runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jso
 			if c.Flags().Changed("transaction-duration-ms") && req.TransactionalID == "" {
 				a.out.Notef("--transaction-duration-ms has no effect without --transactional-id")
 			}
-			return a.measure(dir, ops.PerfProduce, req, "sent")
+			return a.measure(c, dir, ops.PerfProduce, req, "sent")
 		})
 	perfWriteFlags(c, &req, 1_000_000)
+	c.Flags().Int64Var(&req.WarmupRecords, "warmup-records", 0, "`number` of first records that a further result, the steady state, leaves out")
+	choiceFlag(c, &req.Keys, "key-distribution", map[string]ops.PerfKeys{"none": "", "range": ops.KeysInTurn, "random": ops.RandomKeys},
+		"the `keys`: none (default), range (in turn) or random")
+	c.Flags().Int64Var(&req.KeyRange, "record-key-range", 0, "`number` of different keys, which are decimal numbers from 0")
 	millisFlag(c, &req.Linger, "linger-ms", 0, "`ms` that a batch waits for more records")
 	c.Flags().IntVar(&req.BatchSize, "batch-size", 16<<10, "`bytes` at which a batch is full")
 	nameFlag(c, &req.TransactionalID, "transactional-id", "produce in transactions with this `id`")
@@ -80,7 +90,7 @@ func perfConsumeCommand(a *app) *cobra.Command {
 It reads all partitions without a group, and commits nothing.
 Without --timeout or read_committed, it waits up to 3 minutes for a record that a cluster has, since the link may be slow.
 
---command-property is --property, and takes several settings. These are known:
+--command-property is --property, and takes several settings. --consumer.config is --command-config. These settings are known:
 `+wrapNames(consumerProperties),
 		`runnel perf consume ./scratch --topic test
 runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
@@ -89,7 +99,7 @@ runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
 				a.out.Notef("--threads has no effect: there is one consumer")
 			}
 			req.IsTimeoutGiven = c.Flags().Changed("timeout")
-			return a.measure(dir, ops.PerfConsume, req, "read")
+			return a.measure(c, dir, ops.PerfConsume, req, "read")
 		})
 	perfFlags(c, &req)
 	c.Flags().Int64Var(&req.Records, "num-records", 0, "`number` of records; default: all that are there")
@@ -114,15 +124,18 @@ runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
 
 func perfEndToEndCommand(a *app) *cobra.Command {
 	var req ops.PerfRequest
-	c := dirCommand("e2e", `Measure the latency from producer to consumer, like kafka-e2e-latency
+	var c *cobra.Command
+	c = dirCommand("e2e", `Measure the latency from producer to consumer, like kafka-e2e-latency
 
 It sends one record at a time, waits for the acknowledgement, and then reads and compares it.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.`,
 		"runnel perf e2e ./scratch --topic test --num-records 10000 --acks 1",
-		func(dir string) error { return a.measure(dir, ops.PerfEndToEnd, req, "sent and read") })
+		func(dir string) error { return a.measure(c, dir, ops.PerfEndToEnd, req, "sent and read") })
 	perfWriteFlags(c, &req, 10_000)
 	c.Flags().Var(c.Flag("acks").Value, "producer-acks", "the `level` of --acks, as Kafka spells it")
-	return a.acceptServersWithoutQueues(c)
+	c.Flags().IntVar(&req.KeySize, "record-key-size", 0, "`bytes` of each key; 0: no key")
+	a.addPerfProperties(a.acceptServersWithoutQueues(c), &req, endToEndProperties)
+	return c
 }
 
 func perfFlags(c *cobra.Command, req *ops.PerfRequest) {
@@ -161,25 +174,45 @@ func millisFlag(c *cobra.Command, p *time.Duration, name string, def int, usage 
 	})
 }
 
-func (a *app) measure(dir string, op ops.Op[ops.PerfRequest, ops.PerfResult], req ops.PerfRequest, verb string) error {
+func (a *app) measure(c *cobra.Command, dir string, op ops.Op[ops.PerfRequest, ops.PerfResult], req ops.PerfRequest, verb string) error {
 	a.servers.needsNoQueues = true
-	return run(a, dir, op, req, func(r ops.PerfResult) error {
-		text := fmt.Sprintf("%s %s %s in %.3f s: %s records/s, %s/s", humanize.Comma(r.Records),
-			english.PluralWord(int(min(r.Records, 2)), "record", ""), verb, r.Seconds,
-			humanize.Comma(int64(r.RecordsPerSecond+0.5)), formatSize(int64(r.BytesPerSecond)))
-		if r.Latency != nil {
-			text += "; latency " + formatLatency(r.Latency)
+	return a.withTarget(dir, op.Access, func(t *ops.Target) error {
+		if c.Flags().Changed("partitions") {
+			a.noteOtherPartitions(t, req)
 		}
-		if r.Total {
-			text = "total: " + text
-		}
-		if r.FromDue != nil {
-			text += "; delay from when due " + formatLatency(r.FromDue)
-		} else if r.Total && req.Throughput > 0 {
-			a.out.Notef("the running program is of an older release, which does not measure the delay from when records were due")
-		}
-		return a.out.result(r, "%s", text)
+		return op.Run(a.ctx, t, req, func(r ops.PerfResult) error { return a.printMeasurement(r, req, verb) })
 	})
+}
+
+// noteOtherPartitions says if --partitions has no effect, because the topic exists. The measurement reports any error.
+func (a *app) noteOtherPartitions(t *ops.Target, req ops.PerfRequest) {
+	_ = ops.ListTopics.Run(a.ctx, t, ops.TopicsRequest{Topics: []string{req.Topic}}, func(topic ops.Topic) error {
+		if topic.Partitions != req.Partitions {
+			a.out.Notef("topic %s has %s, and not the %d of --partitions; name a new topic, or use 'runnel perf run --sweep'",
+				req.Topic, english.Plural(topic.Partitions, "partition", ""), req.Partitions)
+		}
+		return nil
+	})
+}
+
+func (a *app) printMeasurement(r ops.PerfResult, req ops.PerfRequest, verb string) error {
+	text := fmt.Sprintf("%s %s %s in %.3f s: %s records/s, %s/s", humanize.Comma(r.Records),
+		english.PluralWord(int(min(r.Records, 2)), "record", ""), verb, r.Seconds,
+		humanize.Comma(int64(r.RecordsPerSecond+0.5)), formatSize(int64(r.BytesPerSecond)))
+	if r.Latency != nil {
+		text += "; latency " + formatLatency(r.Latency)
+	}
+	if r.Total {
+		text = "total: " + text
+	} else if r.IsSteadyState {
+		text = "steady state: " + text
+	}
+	if r.FromDue != nil {
+		text += "; delay from when due " + formatLatency(r.FromDue)
+	} else if r.Total && req.Throughput > 0 {
+		a.out.Notef("the running program is of an older release, which does not measure the delay from when records were due")
+	}
+	return a.out.result(r, "%s", text)
 }
 
 func formatLatency(l *ops.PerfLatency) string {

@@ -19,25 +19,39 @@ import (
 
 // This file lets perf accept the command lines of kafka-producer-perf-test and kafka-consumer-perf-test.
 
-const (
-	loginHint      = "for a login, use --tls, --tls-ca, --sasl, --sasl-user and --sasl-password-file"
-	configFileHint = "perf produce and perf consume take settings as --property name=value; " + loginHint
-	keysHint       = "the records have no keys, and are spread over the topic's partitions; see --partitions"
-)
+const loginHint = "for a login, use --tls, --tls-ca, --sasl, --sasl-user and --sasl-password-file"
 
-// perfFlagHints has the hint for each flag of Kafka's tools that perf does not have.
+// perfFlagHints has the hint for each flag of Kafka's tools that a command of perf does not have.
 var perfFlagHints = map[string]string{
-	"producer.config": configFileHint, "consumer.config": configFileHint, "command-config": configFileHint,
-	"key-distribution": keysHint, "record-key-range": keysHint,
-	"date-format":        "leave it out, since the results have no dates",
-	"group":              "leave it out, since perf consume joins no group; --from-latest reads only new records",
+	"group":              "leave it out, since perf consume joins no group; perf run measures groups",
 	"include":            "name one topic with --topic",
-	"num-fetch-threads":  "leave it out, since there is one consumer",
 	"payload-monotonic":  "use --payload-file with the output of seq, of which records take lines at random",
-	"print-metrics":      "leave it out; --json prints all that is measured, and 'runnel serve --monitor' has a server's metrics",
-	"random-seed":        "leave it out; to send the same values in each run, use --payload-file",
 	"socket-buffer-size": "leave it out, since the system sizes the buffers of sockets",
-	"warmup-records":     "use --reporting-interval, and ignore the first results",
+	"topic":              "perf run makes topics of its own; see --topics",
+	"num-records":        "perf run sends for a --duration",
+}
+
+// ignoredPerfFlags are the flags of Kafka's tools that change no result, each with what the note says of it.
+var ignoredPerfFlags = map[string]string{
+	"date-format":       "the results have no dates",
+	"num-fetch-threads": "there is one consumer",
+	"print-metrics":     "--json prints all that is measured, and 'runnel serve --monitor' has a server's metrics",
+	"random-seed":       "each run has other values and random keys",
+}
+
+// ignorePerfFlags lets a command accept the ignoredPerfFlags with a note.
+func (a *app) ignorePerfFlags(c *cobra.Command) {
+	for name, reason := range ignoredPerfFlags {
+		define := c.Flags().Func
+		if name == "print-metrics" {
+			define = c.Flags().BoolFunc
+		}
+		define(name, "", func(string) error {
+			a.out.Notef("--%s has no effect: %s", name, reason)
+			return nil
+		})
+		_ = c.Flags().MarkHidden(name)
+	}
 }
 
 // propertyWord matches a setting of a Kafka client. All such names except acks and retries have a dot, so a directory such as run=3
@@ -67,11 +81,14 @@ func repeatPropertyFlags(args []string) (rewritten []string) {
 
 // perfSettings is what the properties of one command change.
 type perfSettings struct {
-	a       *app
-	command *cobra.Command
-	req     *ops.PerfRequest
-	servers string         // counts only without --servers, as in Kafka
-	levels  map[string]int // of compression, by codec
+	a          *app
+	command    *cobra.Command
+	req        *ops.PerfRequest
+	properties map[string]perfProperty
+	servers    string          // counts only without --servers, as in Kafka
+	levels     map[string]int  // of compression, by codec
+	given      map[string]bool // the properties of the command line
+	isInFile   bool            // the command line has been read, and overrides the properties that follow
 }
 
 // perfProperty applies the value of a property.
@@ -86,7 +103,11 @@ var clientProperties = map[string]perfProperty{
 		s.a.servers.options.ClientID = value
 		return nil
 	},
-	"request.timeout.ms": withMillis(func(s *perfSettings, d time.Duration) { s.a.servers.options.RequestTimeout = d }),
+	"request.timeout.ms": withMillis(func(s *perfSettings, d time.Duration) {
+		if !s.isOverridden("request-timeout") {
+			s.a.servers.options.RequestTimeout = d
+		}
+	}),
 	"security.protocol": func(s *perfSettings, value string) error {
 		switch value = strings.ToUpper(value); value {
 		case "PLAINTEXT":
@@ -129,13 +150,27 @@ var consumerProperties = withClientProperties(map[string]perfProperty{
 	"max.partition.fetch.bytes": asFlag("fetch-size"),
 })
 
+var endToEndProperties = withClientProperties(map[string]perfProperty{
+	"acks": asFlag("acks"), "compression.type": asFlag("compression-type"),
+})
+
 func withClientProperties(properties map[string]perfProperty) map[string]perfProperty {
 	maps.Copy(properties, clientProperties)
 	return properties
 }
 
 func asFlag(name string) perfProperty {
-	return func(s *perfSettings, value string) error { return s.command.Flag(name).Value.Set(value) }
+	return func(s *perfSettings, value string) error {
+		if s.isOverridden(name) {
+			return nil
+		}
+		return s.command.Flag(name).Value.Set(value)
+	}
+}
+
+// isOverridden reports whether a flag of the command line keeps the property of a file from counting.
+func (s *perfSettings) isOverridden(flag string) bool {
+	return s.isInFile && (s.command.Flags().Changed(flag) || (flag == "acks" && s.command.Flags().Changed("producer-acks")))
 }
 
 func asLevel(codec string) perfProperty {
@@ -160,16 +195,27 @@ func withMillis(set func(*perfSettings, time.Duration)) perfProperty {
 
 func ignoredInKafkaToo(*perfSettings, string) error { return nil }
 
-// addPerfProperties adds --property to a command that accepts --servers.
+// addPerfProperties adds --property and --command-config to a command that accepts --servers.
 func (a *app) addPerfProperties(c *cobra.Command, req *ops.PerfRequest, properties map[string]perfProperty) {
-	s := &perfSettings{a: a, command: c, req: req, levels: map[string]int{}}
+	s := &perfSettings{a: a, command: c, req: req, properties: properties, levels: map[string]int{}, given: map[string]bool{}}
 	var refusal error // The error of a flag would show its value, which may hold a password.
 	c.Flags().Func("property", "a setting of Kafka's client, as `name=value`", func(text string) error {
-		refusal = cmp.Or(refusal, s.set(properties, text))
+		name, value, hasValue := strings.Cut(text, "=")
+		if !hasValue {
+			refusal = cmp.Or(refusal, errors.New("a property must be given as name=value"))
+		}
+		s.given[name] = true
+		refusal = cmp.Or(refusal, s.set(name, value))
 		return nil
 	})
+	var file string
+	nameFlag(c, &file, "command-config", "a `file` of such settings, which the command line overrides")
+	a.ignorePerfFlags(c)
 	checkArgs := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
+		if refusal == nil && file != "" {
+			refusal = s.applyFile(file)
+		}
 		if refusal != nil {
 			return usageError(c, "%v", refusal)
 		}
@@ -183,11 +229,9 @@ func (a *app) addPerfProperties(c *cobra.Command, req *ops.PerfRequest, properti
 	}
 }
 
-func (s *perfSettings) set(properties map[string]perfProperty, text string) error {
-	name, value, hasValue := strings.Cut(text, "=")
+func (s *perfSettings) set(name, value string) error {
+	properties := s.properties
 	switch {
-	case !hasValue:
-		return errors.New("a property must be given as name=value")
 	case strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl."):
 		return fmt.Errorf("unknown property %s; %s", name, loginHint)
 	case properties[name] == nil:

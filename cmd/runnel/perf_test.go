@@ -14,6 +14,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // measurementMasks are pairs of arguments for fixture.mask.
@@ -77,4 +78,24 @@ func TestPerfSendsPayloads(t *testing.T) {
 	f.expect("perf produce $DIR --topic lf --payload-file $TMP/values", 2, "wrote from another file")
 	kit.Check(t, os.WriteFile(filepath.Join(f.tmp, "values"), []byte("\r\n"), 0o600))
 	f.expect("perf produce $DIR --topic new --payload-file $TMP/values", 2, "has no value")
+}
+
+func TestPerfTakesKeysAndAWarmup(t *testing.T) {
+	f := newFixture(t, socket, nil)
+	const produce = "perf produce $DIR --topic test --record-size 1 --num-records 100 "
+	const keys = "--key-distribution range --record-key-range 3 "
+	f.expect(produce+keys+"--warmup-records 33", 0, "steady state: 67 records sent", "total: 100 records sent")
+	var got []string
+	for _, r := range streamtest.ReadAll(t, f.engine, "test")[:4] {
+		got = append(got, string(r.Key))
+	}
+	kit.Eq(t, "keys", got, []string{"0", "1", "2", "0"})
+	f.expect(produce+"--key-distribution random --record-key-range 10 --json", 0, `"bytes":200,`)
+	f.expect(produce+keys+"--partitions 8", 0, "topic test has 1 partition, and not the 8 of --partitions")
+	kit.Eq(t, "a note", strings.Contains(f.expect(produce+keys+"--partitions 1", 0), "note"), false)
+	f.expect("perf e2e $DIR --topic other --num-records 2 --record-key-size 7 --json", 0, `"bytes":214,`)
+
+	f.expect(produce, 2, "holds records that perf did not write")
+	f.expect(produce+"--key-distribution range", 2, "go together")
+	f.expect(produce+"--warmup-records 100", 2, "must be below --num-records")
 }

@@ -30,6 +30,12 @@ type PerfRequest struct {
 	// For PerfProduce.
 	TransactionalID Text          `json:"transactional_id,omitzero"`
 	TxnDuration     time.Duration `json:"txn_duration,omitzero"`
+	WarmupRecords   int64         `json:"warmup_records,omitzero"` // that the steady state leaves out
+	Keys            PerfKeys      `json:"keys,omitzero"`
+	KeyRange        int64         `json:"key_range,omitzero"` // the number of different keys
+
+	// For PerfEndToEnd.
+	KeySize int `json:"key_size,omitzero"` // bytes; 0: no key
 
 	// For PerfConsume.
 	Isolation  stream.Isolation `json:"isolation,omitzero"`
@@ -39,6 +45,15 @@ type PerfRequest struct {
 	// IsTimeoutGiven makes Timeout apply even while a cluster has records left, which a slow link may be carrying.
 	IsTimeoutGiven bool `json:"-"`
 }
+
+// PerfKeys says how a record gets its key, which is a decimal number. With "", it has none.
+type PerfKeys string
+
+// The distributions of keys, by Kafka's names.
+const (
+	KeysInTurn PerfKeys = "range"
+	RandomKeys PerfKeys = "random"
+)
 
 // PerfTuning has further fields of stream.ProducerConfig.
 type PerfTuning struct {
@@ -77,7 +92,8 @@ func perfEndToEnd(ctx context.Context, b backendClient, req PerfRequest, out Out
 	var r stream.Record
 	got, m := make([]stream.Record, 1), newMeter(req, out)
 	for i := range req.Records {
-		due, at := w.next(ctx, m, i, &r)
+		due, at := w.await(ctx, m, i)
+		w.generate(i, &r)
 		sent, err := w.ProduceSync(ctx, &r)
 		if err != nil {
 			return err
@@ -91,7 +107,7 @@ func perfEndToEnd(ctx context.Context, b backendClient, req PerfRequest, out Out
 		case got[0].Offset != sent.Offset || !bytes.Equal(got[0].Value, r.Value):
 			return fmt.Errorf("another record was read than was sent: %s must have no other producer", req.Topic)
 		}
-		m.addSent(len(r.Value), due, at)
+		m.addSent(burst{first: i, records: 1, bytes: len(r.Key) + len(r.Value), due: due, sent: at})
 		m.tick(at)
 	}
 	return m.finish(m.elapsed())

@@ -9,7 +9,9 @@ import (
 
 // PerfResult is the measurement of one interval, or of the whole run.
 type PerfResult struct {
-	Total            bool         `json:"total"`
+	Total bool `json:"total"`
+	// IsSteadyState marks the result without PerfRequest.WarmupRecords, which comes just before the total.
+	IsSteadyState    bool         `json:"steady_state,omitzero"`
 	Records          int64        `json:"records"`
 	Bytes            int64        `json:"bytes"` // of keys and values
 	Seconds          float64      `json:"seconds"`
@@ -66,8 +68,8 @@ type meter struct {
 	began time.Time
 	shown time.Duration // after began, when tick last did something
 
-	mu              sync.Mutex
-	total, interval tally
+	mu                      sync.Mutex
+	total, interval, steady tally
 }
 
 func newMeter(req PerfRequest, out Out[PerfResult]) *meter {
@@ -86,17 +88,31 @@ func (m *meter) addRead(records, bytes int) {
 	}
 }
 
-// addSent counts a record that has just arrived. due and sent are times as elapsed returns them.
-func (m *meter) addSent(bytes int, due, sent time.Duration) {
+// A burst is some records in a row that are timed as one.
+type burst struct {
+	first, records int64 // first is the number of a record in the run
+	bytes          int
+	due, sent      time.Duration // of the first record, as elapsed returns them
+}
+
+// addSent counts a burst whose last record has just arrived.
+func (m *meter) addSent(b burst) {
 	now := m.elapsed()
+	tallies := []*tally{&m.total, &m.interval, &m.steady}
+	if b.first < m.req.WarmupRecords {
+		tallies = tallies[:2]
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, t := range [...]*tally{&m.total, &m.interval} {
-		t.records++
-		t.bytes += int64(bytes)
-		t.latency.Add(now - sent)
+	if b.first == m.req.WarmupRecords {
+		m.steady.since = m.began.Add(b.sent)
+	}
+	for _, t := range tallies {
+		t.records += b.records
+		t.bytes += int64(b.bytes)
+		t.latency.AddTimes(now-b.sent, b.records)
 		if m.req.Throughput > 0 {
-			t.fromDue.Add(max(now-due, 0)) // the end of the context ends the wait early
+			t.fromDue.AddTimes(max(now-b.due, 0), b.records) // the end of the context ends the wait early
 		}
 	}
 }
@@ -126,6 +142,13 @@ func (m *meter) tick(at time.Duration) {
 
 // finish sends the result of the whole run, whose duration is took. All calls of addSent must have returned.
 func (m *meter) finish(took time.Duration) error {
+	if m.req.WarmupRecords > 0 {
+		steady := m.steady.result(m.began.Add(took))
+		steady.IsSteadyState = true
+		if err := m.out.Send(steady); err != nil {
+			return err
+		}
+	}
 	r := m.total.result(m.began.Add(took))
 	r.Total = true
 	return m.out.Send(r)

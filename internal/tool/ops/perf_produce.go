@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -16,6 +17,9 @@ import (
 
 // maxPerfBytes limits the size of records and batches, since they take memory in the running program.
 const maxPerfBytes = 16 << 20
+
+// maxPerfKeyBytes fits into the room that a producer's limit has beside the largest value.
+const maxPerfKeyBytes = 512
 
 // CheckWrite validates a request that produces.
 func (req PerfRequest) CheckWrite() error {
@@ -27,6 +31,12 @@ func (req PerfRequest) CheckWrite() error {
 		problem = "--partitions must be at least 1"
 	case min(req.RecordSize, req.BatchSize) < 0 || max(req.RecordSize, req.BatchSize) > maxPerfBytes:
 		problem = "--record-size and --batch-size must be between 0 and 16 MiB"
+	case req.WarmupRecords < 0 || req.WarmupRecords >= req.Records:
+		problem = "--warmup-records must be below --num-records"
+	case req.KeyRange < 0 || (req.Keys != "") != (req.KeyRange > 0):
+		problem = "--key-distribution range or random, and a --record-key-range of at least 1, go together"
+	case req.KeySize < 0 || req.KeySize > maxPerfKeyBytes:
+		problem = "--record-key-size must be between 0 and 512"
 	case req.largestValue() > maxPerfBytes:
 		problem = "a value of --payload-file is larger than 16 MiB; check --payload-delimiter"
 	case !(req.Throughput == -1 || (req.Throughput >= 1e-3 && req.Throughput <= 1e12)):
@@ -39,6 +49,8 @@ func (req PerfRequest) CheckWrite() error {
 	}
 	return fmt.Errorf("%w: %s", stream.ErrInvalidConfig, problem)
 }
+
+func (req PerfRequest) hasKeys() bool { return req.Keys != "" || req.KeySize > 0 }
 
 // largestValue returns the size in bytes of the largest value that is sent.
 func (req PerfRequest) largestValue() (size int) {
@@ -71,6 +83,7 @@ type perfWriter struct {
 	stream.Producer
 	req     PerfRequest
 	letters []byte // nil with payloads
+	key     []byte
 }
 
 // perfLetters is the number of bytes after which values repeat. It exceeds the windows of the codecs.
@@ -92,7 +105,7 @@ func newPerfWriter(ctx context.Context, b backendClient, req PerfRequest, o Obse
 		letters[i] = 'A' + byte(rand.N(26))
 	}
 	p, err := b.client.NewProducer(ctx, req.producerConfig())
-	return &perfWriter{p, req, letters}, err
+	return &perfWriter{Producer: p, req: req, letters: letters}, err
 }
 
 // preparePerfTopic creates the topic, or checks an existing topic with checkPerfTopic. It looks the topic up first, since a user of a
@@ -120,7 +133,11 @@ func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Obs
 	check := func(key, value []byte, headers int) error {
 		isGenerated := len(bytes.TrimLeft(value, "ABCDEFGHIJKLMNOPQRSTUVWXYZ")) == 0
 		isPayload := slices.ContainsFunc(req.Payloads, func(payload []byte) bool { return bytes.Equal(payload, value) })
-		if key != nil || headers > 0 || (!isGenerated && !isPayload) {
+		// A real topic may have numbers as its keys and a short word as each value.
+		const longerThanAWord = 32
+		mayHaveKey := len(value) >= longerThanAWord || (req.hasKeys() && (isPayload || len(value) == req.RecordSize))
+		isOwnKey := key == nil || (mayHaveKey && len(key) > 0 && len(bytes.TrimLeft(key, "0123456789")) == 0)
+		if !isOwnKey || headers > 0 || (!isGenerated && !isPayload) {
 			return fmt.Errorf("topic %s holds records that perf did not write, or wrote from another file; name a new topic", req.Topic)
 		}
 		return nil
@@ -138,20 +155,79 @@ func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Obs
 	})
 }
 
-// next waits until record i is due, and stores the record in r. It returns the due time and the present time, as meter.elapsed counts them.
-func (w *perfWriter) next(ctx context.Context, m *meter, i int64, r *stream.Record) (due, now time.Duration) {
-	*r = stream.Record{Topic: w.req.Topic}
+// await waits until record i is due. It returns the due time and the present time, as meter.elapsed counts them.
+func (w *perfWriter) await(ctx context.Context, m *meter, i int64) (due, now time.Duration) {
+	if w.req.Throughput > 0 {
+		due = time.Duration(float64(i) / w.req.Throughput * 1e9)
+		chans.Sleep(ctx, due-m.elapsed())
+	}
+	return due, m.elapsed()
+}
+
+// generate stores record i in r. Its key is valid until the next call.
+func (w *perfWriter) generate(i int64, r *stream.Record) {
+	r.Topic = w.req.Topic
 	if payloads := w.req.Payloads; len(payloads) > 0 {
 		r.Value = payloads[rand.N(len(payloads))]
 	} else {
 		size := int64(w.req.RecordSize)
 		r.Value = w.letters[i%perfLetters*size%perfLetters:][:size]
 	}
-	if w.req.Throughput > 0 {
-		due = time.Duration(float64(i) / w.req.Throughput * 1e9)
-		chans.Sleep(ctx, due-m.elapsed())
+	switch {
+	case w.req.Keys == KeysInTurn:
+		w.key = strconv.AppendInt(w.key[:0], i%w.req.KeyRange, 10)
+	case w.req.Keys == RandomKeys:
+		w.key = strconv.AppendInt(w.key[:0], rand.N(w.req.KeyRange), 10)
+	case w.req.KeySize > 0 && w.key == nil:
+		w.key = bytes.Repeat([]byte("0"), w.req.KeySize)
 	}
-	return due, m.elapsed()
+	r.Key = w.key
+}
+
+// Without a throughput, a burst has up to so many records and bytes. To time each record would cost as much as to send it.
+const (
+	burstRecords = 32
+	burstBytes   = 4 << 10
+)
+
+// isComplete reports whether the next record must begin another burst.
+func (w *perfWriter) isComplete(b burst) bool {
+	next := b.first + b.records
+	return w.req.Throughput > 0 || b.records == burstRecords || b.bytes >= burstBytes || next == w.req.Records || next == w.req.WarmupRecords
+}
+
+// A perfSender sends the records of PerfProduce.
+type perfSender struct {
+	*perfWriter
+	meter   *meter
+	waiting *backlog
+	check   func(stream.Receipt, error) // ends the run at an error
+	record  stream.Record
+}
+
+// sendBurst sends record first and some that follow, and returns them.
+func (s *perfSender) sendBurst(ctx context.Context, to stream.Sender, first int64) burst {
+	b := burst{first: first}
+	b.due, b.sent = s.await(ctx, s.meter, first)
+	for {
+		s.generate(first+b.records, &s.record)
+		b.records++
+		b.bytes += len(s.record.Key) + len(s.record.Value)
+		if s.isComplete(b) {
+			break
+		}
+		to.Produce(ctx, &s.record, s.check)
+	}
+	size := b.bytes + int(b.records-1)*leastFraming
+	s.waiting.add(ctx, size)
+	to.Produce(ctx, &s.record, func(receipt stream.Receipt, err error) {
+		s.check(receipt, err)
+		if err == nil {
+			s.meter.addSent(b)
+			s.waiting.remove(size)
+		}
+	})
+	return b
 }
 
 func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[PerfResult]) (err error) {
@@ -162,15 +238,19 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 	defer func() { err = cmp.Or(err, w.Close(context.WithoutCancel(ctx))) }()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	var waiting *backlog
+	s := &perfSender{perfWriter: w, check: func(_ stream.Receipt, err error) {
+		if err != nil {
+			fail(err)
+		}
+	}}
 	if b.engine == nil {
 		noteOneBatchInFlight(ctx, b, req, out)
-		waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
+		s.waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
 	}
 	m := newMeter(req, out)
-	var r stream.Record
+	s.meter = m
 	for i := int64(0); i < req.Records; {
-		send := w.Produce
+		var to stream.Sender = w.Producer
 		end := w.Flush
 		began := m.elapsed()
 		if req.TransactionalID != "" {
@@ -178,22 +258,13 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 			if err != nil {
 				return err
 			}
-			send, end = tx.Produce, tx.Commit
+			to, end = tx, tx.Commit
 		}
-		for more := true; more && i < req.Records && ctx.Err() == nil; i++ {
-			due, at := w.next(ctx, m, i, &r)
-			size := len(r.Value)
-			waiting.add(ctx, size)
-			send(ctx, &r, func(_ stream.Receipt, err error) {
-				if err != nil {
-					fail(err)
-					return
-				}
-				m.addSent(size, due, at)
-				waiting.remove(size)
-			})
-			m.tick(at)
-			more = req.TransactionalID == "" || at-began < req.TxnDuration
+		for more := true; more && i < req.Records && ctx.Err() == nil; {
+			b := s.sendBurst(ctx, to, i)
+			i += b.records
+			m.tick(b.sent)
+			more = req.TransactionalID == "" || b.sent-began < req.TxnDuration
 		}
 		if err := end(ctx); err != nil || ctx.Err() != nil {
 			return cmp.Or(context.Cause(ctx), err)
