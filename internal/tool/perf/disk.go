@@ -25,7 +25,7 @@ const (
 
 // These are the most bytes that an engine stores beside keys and values. Kafka stores less.
 const (
-	engineBytes    = 32 << 20
+	engineBytes    = 64 << 20 // its metadata and its journal
 	partitionBytes = 96 << 10 // its indexes, and the least that its segment reserves
 	reserveBytes   = 64 << 20 // ahead in each partition, but no more than that holds
 	recordBytes    = 80       // in a batch of its own; a transaction's marker has as many

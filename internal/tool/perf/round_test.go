@@ -10,9 +10,12 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 const ms = time.Millisecond
@@ -228,7 +231,7 @@ func TestBacklog(t *testing.T) {
 		between(l, "records", row.Rounds[0].Checked, 2100, 2110)
 
 		o := l.options("backlog=20000 rate=200 workers=1 job-time=10ms duration=1s")
-		o.MaxDisk = 33 << 20
+		o.MaxDisk = 65 << 20
 		kit.Contains(l, l.run(o).Findings[0], "do not catch up")
 	})
 }
@@ -302,5 +305,51 @@ func TestErrorsOfTheTarget(t *testing.T) {
 		l.admin = brokenAdmin{Admin: l.engine.Admin(), delete: stream.ErrTimeout}
 		_, err = l.try(l.Context(), l.options("rate=100"))
 		kit.Says(l, err, stream.ErrTimeout, "may be left")
+	})
+}
+
+func TestRateThatHasNotSettled(t *testing.T) {
+	for words, want := range map[string]bool{"warmup=0s": true, "warmup=2s": false} {
+		withLab(t, func(l *lab) {
+			l.cost = 5 * ms
+			l.send = func(n int64, r *stream.Record) []stream.Record {
+				if n == 1 {
+					time.Sleep(time.Second)
+				}
+				return []stream.Record{*r}
+			}
+			warnings := l.run(l.options(words + " send=wait duration=3s")).Warnings
+			kit.Eq(l, words, strings.Contains(strings.Join(warnings, ""), "had not settled"), want)
+		})
+	}
+}
+
+// A slow group sets the pace as a queue does.
+func TestProducersFollowAGroup(t *testing.T) {
+	withLab(t, func(l *lab) {
+		l.cost = 100 * time.Microsecond
+		var before int64
+		l.polled = func(n int64) {
+			time.Sleep(time.Duration(n-before) * ms)
+			before = n
+		}
+		r := l.run(l.options("record-size=4KiB warmup=1s duration=4s")).Rows[0].Rounds[0]
+		between(l, "rate", r.Rate, 900, 1100)
+		between(l, "records", r.Checked, 5000, 6500)
+	})
+}
+
+// Behind a slow link, a round without a rate fills that link, and still ends soon.
+func TestSlowLink(t *testing.T) {
+	withLab(t, func(l *lab) {
+		link := slowlink.New(wire.Dialer(l.engine), slowlink.Config{Rate: slowlink.Mbit, RoundTrip: 100 * ms})
+		defer link.Close()
+		o := l.options("record-size=1000 groups=0 warmup=5s duration=20s")
+		o.Targets[0].Connect = func(ctx context.Context, _ Needs) (stream.Client, error) {
+			return cluster.Connect(ctx, []string{"127.0.0.1:9092"}, &cluster.Options{Dial: link.Dial})
+		}
+		r := l.run(o).Rows[0].Rounds[0]
+		between(l, "rate", r.Rate, 85, 140)
+		between(l, "slowest ack", r.Ack.Max, 0, 15*time.Second)
 	})
 }

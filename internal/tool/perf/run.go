@@ -86,7 +86,7 @@ func (r *runner) trial(ctx context.Context, row *Row, rate float64, what string)
 	s := row.site
 	config := round.Config{
 		Workload: row.point.workload, Values: row.point.values, Prefix: fmt.Sprint(r.prefix, "-", r.trials),
-		MaxRecords: row.point.maxRecords(s.info.MaxDisk), IsScratch: s.info.Kind == Embedded, IsRealTime: r.IsRealTime,
+		MaxRecords: row.point.maxRecords(s.info.MaxDisk), IsEmbedded: s.info.Kind == Embedded, IsRealTime: r.IsRealTime,
 		Progress: func(phase string, records int64) { r.Progress(what+", "+phase, records) },
 	}
 	config.Workload.Rate = rate

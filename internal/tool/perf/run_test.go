@@ -153,11 +153,11 @@ func TestDifferenceWithinTheSpreadIsNoise(t *testing.T) {
 func TestDiskIsBounded(t *testing.T) {
 	withLab(t, func(l *lab) {
 		o := l.options("rate=1000 record-size=920 warmup=1m duration=1h")
-		o.MaxDisk = 32<<20 + 96<<10 + 4_000_000
+		o.MaxDisk = 64<<20 + 96<<10 + 4_000_000
 		rep := l.run(o)
 		kit.Eq(l, "records", rep.Rows[0].Rounds[0].Checked, 2000)
 		between(l, "seconds after a short warm-up", rep.Rows[0].Rounds[0].Seconds, 1.4, 1.6)
-		kit.Contains(l, strings.Join(l.notes, "\n"), "about 1h1m0s", "at most 35.9 MiB on lab", "ends after 2s; the whole round needs --max-disk 4GiB")
+		kit.Contains(l, strings.Join(l.notes, "\n"), "about 1h1m0s", "at most 67.9 MiB on lab", "ends after 2s; the whole round needs --max-disk 4GiB")
 		kit.Contains(l, strings.Join(rep.Warnings, "\n"), "ended early")
 
 		o.Workload.Rate = 0

@@ -54,6 +54,7 @@ func warningsOf(row *Row, cpus int) (warnings []string) {
 	add(row.site.isInMemory, "The directory is on tmpfs, where a sync does nothing. Choose the disk that production will have.")
 	add(slices.ContainsFunc(row.Rounds, func(r round.Result) bool { return r.Signs.IsCut }),
 		"A round ended early, at its bound on the disk. Raise --max-disk.")
+	add(r.Signs.IsStarting, "The rate had not settled, as with many new partitions. Raise --warmup and --duration.")
 	add(spreadOf(row) > 1.3, "The rounds differ by more than 30 %. Use a quiet machine, or raise --duration.")
 	add(r.Rate*r.Seconds < 100, "A round measured fewer than 100 records, which is too few for a p99. Raise --duration.")
 	add(w.JobTime > 0 && r.Signs.JobTime > w.JobTime*11/10,
@@ -85,7 +86,7 @@ func describeOwnLimit(row *Row, cpus int) string {
 		return "The producers were the limit, since each waits for its record. The target may take more with more --producers."
 	case isAtLimit && !w.IsSearch() && neverWaited && row.Cores < saturated*float64(cpus):
 		return "The producers were the limit: they were busy all the time, while other CPUs were not. Try more --producers and --partitions."
-	case r.Lasts && r.Ack != nil && r.Signs.Oversleep > max(r.Ack.P99/2, time.Millisecond):
+	case r.Lasts && r.Ack != nil && r.Signs.Oversleep > max(r.Ack.P99/2, 2*time.Millisecond):
 		return "The generator woke late for its records, which makes up over half of the p99 of the ack. The machine is short of CPU."
 	}
 	return ""

@@ -5,24 +5,26 @@ import (
 	"math"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/tool/host"
 )
 
-// This file decides when a producer sends. With a rate, each record has its time, however late the earlier ones are. Without one, a window
-// keeps the producer just ahead of the readers, so that the measured rate is one that lasts.
+// This file paces a producer that has a rate. Each record has its time, however late the earlier ones are.
 
 const (
 	// leastSleep keeps a high rate from spending its CPU time on waking up.
-	leastSleep = 50 * time.Microsecond
+	leastSleep = 250 * time.Microsecond
 	// mostSleep is how soon a slow producer notices the end.
 	mostSleep = 100 * time.Millisecond
 	// maxAlarms limits the file descriptors of a round.
 	maxAlarms = 256
+	// maxWakeUps is how often in a second all alarms together may wake a producer. Each time can take 50 µs of CPU, which the target
+	// would lack. Go's timers are less exact, but share their wake-ups.
+	maxWakeUps = 5000
 )
 
 func (r *round) newAlarm() *host.Alarm {
-	if !r.IsRealTime || r.producerCount() > maxAlarms {
+	wakeUps := min(r.Workload.Rate, float64(r.producerCount())/leastSleep.Seconds())
+	if !r.IsRealTime || r.producerCount() > maxAlarms || wakeUps > maxWakeUps {
 		return nil
 	}
 	return host.NewAlarm()
@@ -84,72 +86,4 @@ func (p *producer) countUnsent() {
 			p.meter.delivery.AddTimes(waited, records*int64(r.Workload.Groups))
 		}
 	}
-}
-
-// A window limits a producer's records that are not yet acknowledged and read. It has room for those that were finished lately, and some
-// more. So it grows until the target or the readers are busy.
-type window struct {
-	least   int64
-	allowed int64 // the producer may send up to so many without another look
-
-	// The finished records are noted once in each lead.
-	noted, notedBefore int64
-	notedAt            time.Duration
-}
-
-const (
-	// leastLead is how far a producer may be ahead, in time, beyond a round trip to the target and one back to the reader.
-	leastLead = 250 * time.Millisecond
-	// leastWindowBytes, for all producers together, takes about 15 s at 128 kbit/s.
-	leastWindowBytes = 256 << 10
-)
-
-func (p *producer) newWindow(size float64) window {
-	w := p.round.Workload
-	least := int64(leastWindowBytes/size) / p.round.producerCount()
-	if w.IsQueue() {
-		least = 4 * int64(w.Workers) * int64(w.Members) / int64(w.Producers)
-	}
-	return window{least: max(least, 2*p.burstSize, 2*int64(w.Transaction), int64(2*float64(w.BatchSize)/size))}
-}
-
-// awaitRoom waits until the window has room. It returns the present time twice, or false at the end of the round.
-//
-// It does not wait within a transaction, since that would keep the readers from the records for which other producers wait.
-func (p *producer) awaitRoom(ctx context.Context, now time.Duration) (due, woke time.Duration, ok bool) {
-	pause := time.Millisecond * time.Duration(1+p.round.producerCount()/100)
-	for ; !p.mustStop(ctx, now); now = p.round.now() {
-		if p.txn != nil || p.hasRoom(now) {
-			return now, now, true
-		}
-		chans.Sleep(ctx, pause)
-	}
-	return 0, 0, false
-}
-
-func (p *producer) hasRoom(now time.Duration) bool {
-	w := &p.window
-	if p.sent.Load() < w.allowed {
-		return true
-	}
-	finished := p.finished()
-	lead := leastLead
-	if quickest := p.round.meters.quickest.Load(); quickest != never {
-		lead += 2 * time.Duration(quickest)
-	}
-	if now-w.notedAt >= lead {
-		w.notedBefore, w.noted = w.noted, finished
-		w.notedAt = now
-	}
-	w.allowed = finished + (finished - w.notedBefore) + w.least
-	return p.sent.Load() < w.allowed
-}
-
-// finished returns how many of the producer's records are acknowledged, and read by each group.
-func (p *producer) finished() int64 {
-	finished := p.acknowledged.Load()
-	for _, g := range p.topic.groups[:p.round.Workload.Groups] {
-		finished = min(finished, g.ledger.countFrom(p.generator.stamp.producer))
-	}
-	return finished
 }

@@ -39,6 +39,9 @@ type Result struct {
 type Signs struct {
 	// IsCut says that MaxRecords ended the measurement.
 	IsCut bool
+	// IsStarting says that a round without a rate was much quicker in its last third than in its first, or that most of its records
+	// took over half of its time.
+	IsStarting bool
 	// Idle is the share of their time in which the producers waited, for a record's time or for the target.
 	Idle float64
 	// AreReadersBehind says that more records waited for a reader than for their acknowledgement.
@@ -102,6 +105,7 @@ func (m *measurement) result(size float64) (Result, error) {
 			JobTime: time.Duration(m.jobNanos.Load() / max(m.jobs.Load(), 1)),
 		},
 	}
+	result.Signs.IsStarting = m.isStarting(sum.ack.Quantile(500))
 	if c := m.caughtUp; c != nil {
 		took := (c.at - first.at).Seconds()
 		result.CatchUp = &CatchUp{Seconds: took, Rate: float64(c.delivered) / took}
@@ -157,4 +161,14 @@ func (m *measurement) areReadersBehind() bool {
 		unacknowledged += c.owed - c.acknowledged
 	}
 	return m.Workload.Groups > 0 && unread > unacknowledged
+}
+
+func (m *measurement) isStarting(medianAck time.Duration) bool {
+	last := len(m.series) - 1
+	if m.Workload.Rate > 0 || m.backlog > 0 || last < 3 {
+		return false
+	}
+	early := m.finished(m.series[last/3]) - m.finished(m.series[0])
+	late := m.finished(m.series[last]) - m.finished(m.series[last-last/3])
+	return late > 2*early || 2*medianAck > m.series[last].at-m.series[0].at
 }

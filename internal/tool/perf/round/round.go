@@ -36,8 +36,8 @@ type Config struct {
 	Prefix string
 	// MaxRecords ends the round early. It is at least the number of producers.
 	MaxRecords int64
-	// IsScratch leaves the topics and groups, because the caller removes all that the client has.
-	IsScratch bool
+	// IsEmbedded says that the client is an engine of the round's own. Its topics and groups are left, since the caller removes it whole.
+	IsEmbedded bool
 	// IsRealTime lets producers keep their pace with the system's timers, which do not work in virtual time.
 	IsRealTime bool
 	// Progress, if not nil, is called several times a second, with the name of the phase and the records so far.
@@ -193,7 +193,7 @@ func (r *round) remove(ctx context.Context) error {
 		t.closeClients(closing)
 		return nil
 	})
-	if r.IsScratch {
+	if r.IsEmbedded {
 		return nil
 	}
 	err := eachTopic(r.topics, func(t *topic) error { return t.delete(ctx, r.client.Admin()) })
