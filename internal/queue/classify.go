@@ -210,14 +210,15 @@ func (c *classifier) add(rec *records.Record) error {
 	if invalid != nil {
 		e.Reason = invalid.Error()
 	}
+	// Looking up an id can end its job, if that is replaced or has lost its record. The job's slot is passed on only to a held job that is
+	// in the table.
+	if job.ID != "" && c.span.State == jobtable.Held {
+		if err := c.flush(); err != nil {
+			return err
+		}
+	}
 	switch {
 	case job.Is(jobtable.Replaces) && invalid == nil:
-		// The replaced job may free a slot, which is passed on only to a held job that is in the table.
-		if c.span.State == jobtable.Held {
-			if err := c.flush(); err != nil {
-				return err
-			}
-		}
 		e.IsSuperseded, err = q.ids.Take(p.Partition, &job, rec)
 	case job.ID != "" && !job.Is(jobtable.Replaces):
 		e.IsDuplicate, err = q.ids.IsDuplicate(p.Partition, job.ID, rec, invalid == nil)

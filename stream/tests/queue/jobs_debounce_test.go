@@ -161,3 +161,20 @@ func TestReplacementPassesOnTheSlotWithinABatch(t *testing.T) {
 		r.take(q, "plain#1")
 	})
 }
+
+// So does a job that has lost its record, which the queue notices when its id comes again.
+func TestRemovedJobPassesOnTheSlotWithinABatch(t *testing.T) {
+	withRunnelRig(t, removesRecords, 0, func(t *testing.T, r *queueRig) {
+		q := r.queue(stream.QueueConfig{PerKey: 1})
+		r.enqueue("key", "old", stream.JobID("doc"))
+		kit.Advance(time.Second)
+		r.ok(q.Close(r.ctx))
+		r.ok(r.client().Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{{Topic: "jobs"}: 1}))
+		records := []stream.Record{jobRecord("plain"), jobRecord("new", stream.JobID("doc"), in(time.Hour))}
+		for i := range records {
+			records[i].Key = []byte("key")
+		}
+		kit.Must(r.producer().ProduceAll(r.ctx, records, nil))(t)
+		r.take(r.queue(stream.QueueConfig{PerKey: 1}), "plain#1")
+	})
+}
