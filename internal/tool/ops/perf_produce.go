@@ -193,7 +193,8 @@ const (
 // isComplete reports whether the next record must begin another burst.
 func (w *perfWriter) isComplete(b burst) bool {
 	next := b.first + b.records
-	return w.req.Throughput > 0 || b.records == burstRecords || b.bytes >= burstBytes || next == w.req.Records || next == w.req.WarmupRecords
+	isAlone := w.req.Throughput > 0 || (w.req.TransactionalID != "" && w.req.TxnDuration == 0) // it has a time or a transaction of its own
+	return isAlone || b.records == burstRecords || b.bytes >= burstBytes || next == w.req.Records || next == w.req.WarmupRecords
 }
 
 // A perfSender sends the records of PerfProduce.

@@ -85,3 +85,12 @@ func TestPerfShowsAStall(t *testing.T) {
 		})
 	}
 }
+
+func TestPerfProduceCanCommitEachRecord(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		req := PerfRequest{Topic: "t", Partitions: 1, Records: 40, Throughput: -1, TransactionalID: "x"}
+		kit.Check(t, PerfProduce.runOn(t.Context(), e, req, silentPerf{}, func(PerfResult) error { return nil }))
+		tp := stream.TopicPartition{Topic: "t"}
+		kit.Eq(t, "records and markers", kit.Must(e.Admin().EndOffsets(t.Context(), tp))(t)[tp].Offset, 80)
+	})
+}
