@@ -38,6 +38,7 @@ func TestPerfReadsConfigFiles(t *testing.T) {
 		f.expect(produce, 2, "MaxMessageBytes is 50", "no effect on this command: group.id")
 		f.expect("perf produce --producer-props max.request.size=500 acks=1 --topic test --num-records 5 --command-config $TMP/client", 0)
 		f.expect("perf consume --topic test --consumer.config $TMP/client", 0, "5 records read", "acks, max.request.size, group.id")
+		f.expect(produce+" data", 2, "either the data directory data or the bootstrap.servers")
 		const e2e = "perf e2e --topic test --num-records 5 --command-config $TMP/client"
 		f.expect(e2e, 2, "needs --acks 1 or all")
 		f.expect(e2e+" --producer-acks 1", 0, "5 records sent and read")

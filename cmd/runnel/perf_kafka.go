@@ -23,7 +23,7 @@ const loginHint = "for a login, use --tls, --tls-ca, --sasl, --sasl-user and --s
 
 // perfFlagHints has the hint for each flag of Kafka's tools that a command of perf does not have.
 var perfFlagHints = map[string]string{
-	"group":              "leave it out, since perf consume joins no group; perf run measures groups",
+	"group":              "leave it out, since perf consume joins no group; --from-latest reads only new records",
 	"include":            "name one topic with --topic",
 	"payload-monotonic":  "use --payload-file with the output of seq, of which records take lines at random",
 	"socket-buffer-size": "leave it out, since the system sizes the buffers of sockets",
@@ -221,6 +221,9 @@ func (a *app) addPerfProperties(c *cobra.Command, req *ops.PerfRequest, properti
 		}
 		req.Tuning.CompressionLevel = s.levels[batch.Codec(req.Compression).String()]
 		if s.servers != "" && !a.usesServers() {
+			if !s.given["bootstrap.servers"] && len(args) > 0 && c.Flags().Changed("topic") {
+				return usageError(c, "give either the data directory %s or the bootstrap.servers of %s", args[0], file)
+			}
 			if err := c.Flags().Set("servers", s.servers); err != nil {
 				return err
 			}

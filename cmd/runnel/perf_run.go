@@ -5,7 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -67,7 +71,8 @@ func perfRunCommand(a *app) *cobra.Command {
 	nameFlag(c, &r.page, "report", "write the result with charts to this HTML `file`")
 	nameFlag(c, &r.save, "save", "write the result to this JSON `file`")
 	nameFlag(c, &r.baseline, "compare", "compare with the result that is saved in this `file`")
-	c.Flags().Float64Var(&r.options.Tolerance, "tolerance", 0.1, "the `share` by which a figure may always differ from the saved one")
+	r.options.Tolerance = 0.1
+	c.Flags().Func("tolerance", "the `share` by which a figure may always differ from the saved one (default 10%)", r.setTolerance)
 	c.Flags().BoolVar(&r.isDryRun, "dry-run", false, "only check the workload, and say what the run would take")
 	r.addServers(c)
 	return c
@@ -116,6 +121,19 @@ func (r *perfRun) setMaxDisk(text string) error {
 	return nil
 }
 
+func (r *perfRun) setTolerance(text string) error {
+	digits, isPercent := strings.CutSuffix(text, "%")
+	share, err := strconv.ParseFloat(digits, 64)
+	if err != nil || !(share >= 0) || (share >= 1 && !isPercent) {
+		return errors.New("want a share such as 0.1 or 10%")
+	}
+	if isPercent {
+		share /= 100
+	}
+	r.options.Tolerance = share
+	return nil
+}
+
 func (r *perfRun) run(c *cobra.Command, dirs []string) error {
 	plan, err := r.plan(c, dirs)
 	if err != nil {
@@ -125,7 +143,9 @@ func (r *perfRun) run(c *cobra.Command, dirs []string) error {
 	if r.isDryRun {
 		return r.a.out.result(map[string]string{"workload": plan.Describe()}, "%s", plan.Describe())
 	}
+	stopNoting := context.AfterFunc(r.a.ctx, func() { r.a.out.Notef("removing what the run has made; a second Ctrl-C leaves that") })
 	report, err := plan.Run(r.a.ctx)
+	stopNoting()
 	if report != nil {
 		err = errors.Join(err, r.print(report), r.writeFiles(report))
 	}
@@ -133,7 +153,7 @@ func (r *perfRun) run(c *cobra.Command, dirs []string) error {
 	case errors.Is(err, round.ErrFault):
 		return damageError(err.Error())
 	case err != nil && r.a.ctx.Err() != nil && strings.Contains(err.Error(), "\n"):
-		r.a.out.Notef("%v", err) // an interrupted command prints no error, and this one may name topics that are left
+		r.a.out.Notef("%s", flagsForFields.Replace(err.Error())) // an interrupted command prints no error, and this one may name topics that are left
 	case err == nil && report.IsFailed:
 		return errFinding
 	}
@@ -147,9 +167,6 @@ func (r *perfRun) plan(c *cobra.Command, dirs []string) (_ *perf.Plan, err error
 	o.IsSaved = r.save != ""
 	o.Notef = r.a.out.Notef
 	o.Progress = func(what string, records int64) { r.a.out.Progress(ops.Progress{What: what, Done: records}) }
-	if !(o.Tolerance >= 0) {
-		return nil, usageError(c, "--tolerance must be 0 or more")
-	}
 	if o.Targets, err = r.targets(c, dirs); err != nil {
 		return nil, err
 	}
@@ -161,7 +178,8 @@ func (r *perfRun) plan(c *cobra.Command, dirs []string) (_ *perf.Plan, err error
 			return nil, fmt.Errorf("--compare: %w", err)
 		}
 	}
-	if err := errors.Join(checkWritable("--report", r.page), checkWritable("--save", r.save)); err != nil {
+	inputs := []string{r.file, o.Workload.PayloadFile}
+	if err := errors.Join(checkWritable("--report", r.page, append(inputs, r.baseline)), checkWritable("--save", r.save, inputs)); err != nil {
 		return nil, err
 	}
 	return perf.NewPlan(o)
@@ -182,10 +200,12 @@ func (r *perfRun) workload() (w workload.Workload, err error) {
 	return w, nil
 }
 
+var looksLikeAnAddress = regexp.MustCompile(`^[^/\\]+:\d+$`)
+
 func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Target, _ error) {
 	for _, dir := range dirs {
-		if isURL(dir) {
-			return nil, usageError(c, "a target is a directory, or follows --servers as host:port")
+		if isURL(dir) || looksLikeAnAddress.MatchString(dir) {
+			return nil, usageError(c, "a server follows --servers, as host:port; a directory of such a name needs ./ before it")
 		}
 		targets = append(targets, perf.Target{Name: dir})
 	}
@@ -202,7 +222,7 @@ func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Targe
 		if err := flags.load(); err != nil {
 			return nil, err
 		}
-		targets = append(targets, perf.Target{Name: seeds, Connect: func(ctx context.Context, n perf.Needs) (stream.Client, error) {
+		connect := func(ctx context.Context, n perf.Needs) (stream.Client, error) {
 			own := flags
 			own.options.FullQueues = n.HasQueues
 			if n.IsKafka {
@@ -210,15 +230,33 @@ func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Targe
 				own.options.ReplicationFactor = r.replicas
 			}
 			return own.connect(ctx)
-		}})
+		}
+		targets = append(targets, perf.Target{Name: seeds, KafkaFlags: r.kafkaFlags(), Connect: connect})
 	}
 	return targets, nil
 }
 
-// checkWritable returns the error that writing a file would get. It changes no file.
-func checkWritable(flag, name string) error {
+func (r *perfRun) kafkaFlags() string {
+	var flags []string
+	if r.replicas != 0 {
+		flags = append(flags, fmt.Sprint("--replication-factor ", r.replicas))
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.kafkaConfig)) {
+		flags = append(flags, fmt.Sprintf("--kafka-config %s=%s", name, r.kafkaConfig[name]))
+	}
+	return strings.Join(flags, " ")
+}
+
+// checkWritable returns the error that writing a file would get, and refuses to replace an input. It changes no file.
+func checkWritable(flag, name string, inputs []string) error {
 	if name == "" {
 		return nil
+	}
+	existing, _ := os.Stat(name) // opening it reports any error
+	for _, input := range inputs {
+		if info, err := os.Stat(input); err == nil && os.SameFile(info, existing) {
+			return fmt.Errorf("%s would overwrite %s, which the run reads", flag, input)
+		}
 	}
 	file, err := os.OpenFile(name, os.O_WRONLY, 0)
 	if errors.Is(err, os.ErrNotExist) {

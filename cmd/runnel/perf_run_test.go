@@ -33,6 +33,8 @@ func TestPerfRun(t *testing.T) {
 			output := f.expect(run+"--rounds 1 "+flags, 0, kind, "Runnel in this process", "an acknowledged record survives", "none was lost")
 			kit.Eq(t, "rows that keep up", strings.Count(output, "keeps up"), 2)
 		}
+		applied := map[bool]string{false: "--replication-factor 1 has no effect", true: "Apache Kafka, with --replication-factor 1"}[isKafka]
+		f.expect(run+"--rounds 1 --replication-factor 1", 0, applied)
 		kit.Eq(t, "topics and groups", names(), before)
 		_, err := os.Stat(filepath.Join(f.tmp, "new"))
 		kit.Is(t, err, os.ErrNotExist)
@@ -61,11 +63,15 @@ func TestPerfRunFiles(t *testing.T) {
 		slow.Rows[0].Figures = []float64{40, 40}
 		kit.Check(t, os.WriteFile(path("b.json"), kit.Must(json.Marshal(slow))(t), 0o600))
 		f.expect(run+"--job-time 50ms --compare $TMP/b.json", 1, "(worse)")
+		f.expect(run+"--job-time 50ms --compare $TMP/b.json --tolerance 60%", 0, "(noise)")
 
 		for flags, want := range map[string]string{
 			"--compare $TMP/load.yaml":     "is not a whole result",
 			"--report $TMP/missing/a.html": "--report: open",
 			"--save $TMP":                  "--save: open",
+			"--save $TMP/load.yaml":        "would overwrite",
+			"localhost:9092":               "a server follows --servers",
+			"--tolerance 10":               "such as 0.1 or 10%",
 			"--tls":                        "--tls needs --servers",
 			"--max-disk 900TiB":            "that are free",
 			"--partitions 0":               "want a whole number from 1",

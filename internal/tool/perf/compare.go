@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
 	"github.com/runnelmq/runnel/internal/tool/perf/workload"
 	"github.com/runnelmq/runnel/internal/tool/stats"
@@ -103,7 +106,8 @@ func ReadReport(name string) (*Report, error) {
 		return nil, err
 	}
 	defer file.Close()
-	rep, err := DecodeReport(io.LimitReader(file, maxReportBytes))
+	text := transform.NewReader(file, unicode.BOMOverride(transform.Nop)) // PowerShell redirects --json as UTF-16
+	rep, err := DecodeReport(io.LimitReader(text, maxReportBytes))
 	if err != nil {
 		return nil, fmt.Errorf("%s is not a whole result of perf run: %w", name, err)
 	}
@@ -158,12 +162,15 @@ func (rep *Report) compare(baseline *Report) {
 		where := strings.TrimSuffix("Beside the saved result, "+rep.label(row), ", ")
 		rep.Findings = append(rep.Findings, fmt.Sprintf("%s: %s.", where, describeChanges(row.Changes)))
 	}
+	if before, now := baseline.Rows[0].RecordBytes, rep.Rows[0].RecordBytes; before != now {
+		rep.Warnings = append(rep.Warnings, fmt.Sprintf("The saved result has records of %.0f bytes, and this one of %.0f.", before, now))
+	}
 	before, now := baseline.Machine, rep.Machine
 	if before.CPU != now.CPU || before.GOMAXPROCS != now.GOMAXPROCS {
 		rep.Warnings = append(rep.Warnings, fmt.Sprintf("The saved result is from another machine: %d CPUs (%s).", before.GOMAXPROCS, before.CPU))
 	}
 	for i, t := range rep.Targets {
-		if was := baseline.Targets[i]; was.Kind != t.Kind || was.FileSystem != t.FileSystem {
+		if was := baseline.Targets[i]; was.describe() != t.describe() {
 			rep.Warnings = append(rep.Warnings, fmt.Sprintf("In place of %s, the saved result has %s.", t.Name, was.describe()))
 		}
 	}

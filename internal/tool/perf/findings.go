@@ -3,6 +3,7 @@ package perf
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -54,7 +55,7 @@ func (rep *Report) describeFigures(rows []*Row) string {
 	// Larger records are fewer, and what rises is their bytes.
 	m := measure{func(*Row) float64 { return 1 }, chart.Rate}
 	if rep.Sweep == "record-size" {
-		m = measure{func(r *Row) float64 { return r.BytesPerSecond / cmp.Or(r.Figure, 1) }, formatByteRate}
+		m = measure{func(r *Row) float64 { return r.RecordBytes }, formatByteRate}
 	}
 	best := slices.MaxFunc(rows, func(a, b *Row) int { return cmp.Compare(m.of(a), m.of(b)) })
 	switch {
@@ -95,7 +96,12 @@ func formatByteRate(perSecond float64) string { return chart.Bytes(perSecond) + 
 // describeCurve says where a curve stops rising: at the first value that no later one is clearly above.
 func (rep *Report) describeCurve(rows []*Row, best *Row, m measure) string {
 	knee := 0
-	for slices.ContainsFunc(rows[knee+1:], func(later *Row) bool { return m.isAbove(later, rows[knee], leastGain) }) {
+	isAboveKnee := func(later *Row) bool {
+		// Of two values that are close, the higher one cannot add a tenth. Half of what it could add is a rise too.
+		proportional := rep.plan.number(later.point) / rep.plan.number(rows[knee].point)
+		return m.isAbove(later, rows[knee], min(leastGain, (1+proportional)/2))
+	}
+	for slices.ContainsFunc(rows[knee+1:], isAboveKnee) {
 		knee++
 	}
 	at, last := rows[knee], rows[len(rows)-1]
@@ -113,17 +119,21 @@ func (rep *Report) describeCurve(rows []*Row, best *Row, m measure) string {
 // describeEnough says which values of a sweep carry the workload's rate.
 func (rep *Report) describeEnough(rows []*Row) string {
 	var met []string
+	described := rows[len(rows)-1] // in a sweep of the goal, each row has its own
 	for _, r := range rows {
+		if r.IsMet && met == nil {
+			described = r
+		}
 		if r.IsMet {
 			met = append(met, r.Value)
 		}
 	}
 	if len(met) == 0 {
-		return fmt.Sprintf("No value of %s carries %s.", rep.Sweep, describeLoad(rows[0]))
+		return fmt.Sprintf("No value of %s carries %s.", rep.Sweep, describeLoad(described))
 	}
-	finding := fmt.Sprintf("%s=%s carries %s.", rep.Sweep, met[0], describeLoad(rows[0]))
+	finding := fmt.Sprintf("%s=%s carries %s.", rep.Sweep, met[0], describeLoad(described))
 	if rep.plan.isCurve(rep.plan.points) {
-		finding = fmt.Sprintf("%s=%s is the lowest value that carries %s.", rep.Sweep, met[0], describeLoad(rows[0]))
+		finding = fmt.Sprintf("%s=%s is the lowest value that carries %s.", rep.Sweep, met[0], describeLoad(described))
 	}
 	if len(met) > 1 {
 		finding += " These do too: " + strings.Join(met[1:], ", ") + "."
@@ -179,13 +189,33 @@ func describeRow(r *Row) string {
 		return finding
 	case w.Rate == 0:
 		return fmt.Sprintf("It carries at most %s, or %s.", chart.Rate(r.Figure), formatByteRate(r.BytesPerSecond))
+	case r.Ack == nil:
+		return "No record was due within the measurement. Raise --duration."
+	case !r.Lasts && w.Rate*w.JobTime.Seconds() > w.AllWorkers():
+		return fmt.Sprintf("It does not carry %s: that keeps %.0f workers busy, and there are %.0f.",
+			chart.Rate(w.Rate), math.Ceil(w.Rate*w.JobTime.Seconds()), w.AllWorkers())
 	case !r.Lasts:
-		return fmt.Sprintf("It does not carry %s: it finishes %s, and the backlog grows.", chart.Rate(w.Rate), chart.Rate(slices.Min(r.Figures)))
+		return fmt.Sprintf("It does not carry %s: it finishes %s, and the backlog grows%s. With --rate 0 it runs as fast as it can.",
+			chart.Rate(w.Rate), chart.Rate(r.Figure), inSomeRounds(r))
 	case !r.IsMet:
 		return fmt.Sprintf("It keeps up with %s, but its %s is %s, above the goal of %v.",
 			chart.Rate(w.Rate), w.Goal.Percentile(), reached, w.Goal.Limit)
 	}
 	return fmt.Sprintf("It carries %s.", describeLoad(r))
+}
+
+// inSomeRounds says in how many rounds the backlog grew, unless it did so in all.
+func inSomeRounds(r *Row) string {
+	behind := 0
+	for _, result := range r.Rounds {
+		if !result.Lasts {
+			behind++
+		}
+	}
+	if behind == len(r.Rounds) {
+		return ""
+	}
+	return fmt.Sprintf(" in %d of %d rounds", behind, len(r.Rounds))
 }
 
 func formatTime(d time.Duration) string { return chart.Nanoseconds(float64(d)) }

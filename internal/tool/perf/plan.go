@@ -45,6 +45,8 @@ type Options struct {
 // A Target is a directory, or else a server or a cluster.
 type Target struct {
 	Name string
+	// KafkaFlags are the flags that Connect applies if the target is Kafka, or "".
+	KafkaFlags string
 	// Connect is nil if Name is a directory. The caller closes the client.
 	Connect func(ctx context.Context, n Needs) (stream.Client, error)
 }
@@ -151,6 +153,9 @@ func (p *Plan) parseSweep() (points []point, err error) {
 		if slices.ContainsFunc(points, func(other point) bool { return other.value == pt.value }) {
 			return nil, fmt.Errorf("%s=%s is given twice", p.sweep.Flag, pt.value)
 		}
+		if len(points) > 0 && figureOf(w) != figureOf(points[0].workload) {
+			return nil, fmt.Errorf("%s and %s measure different things, so run them apart", points[0].value, pt.value)
+		}
 		points = append(points, pt)
 	}
 	if p.isCurve(points) {
@@ -220,6 +225,10 @@ func (p *Plan) Announce() {
 				p.Notef("%v", p.at(pt, t, errors.New(early)))
 			}
 		}
+	}
+	if pt := p.points[0]; pt.workload.PayloadFile != "" && !pt.workload.IsRandomized {
+		p.Notef("%s has %s, of %s on average", pt.workload.PayloadFile, english.Plural(len(pt.values), "value", ""),
+			chart.Bytes(round.MeanValue(pt.values)))
 	}
 	isShort := func(value []byte) bool { return len(value) < round.StampSize }
 	if slices.ContainsFunc(p.points, func(pt point) bool { return slices.ContainsFunc(pt.values, isShort) }) {

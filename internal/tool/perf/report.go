@@ -39,6 +39,8 @@ type Row struct {
 	Target   int    `json:"target"` // its place among the report's
 	Value    string `json:"value,omitzero"`
 	Survives string `json:"survives"`
+	// RecordBytes is the mean size of a key and its value.
+	RecordBytes float64 `json:"record_bytes"`
 
 	// Figures has the main figure of each round, in records a second. That is the rate which a search has found, or 0; else the rate at which
 	// the readers worked off a backlog, or 0; else the round's rate. Figure is their median.
@@ -119,7 +121,8 @@ func (row *Row) sumUp() {
 		}
 	}
 	row.Figure = stats.Median(row.Figures)
-	row.BytesPerSecond = row.Figure * round.MeanSize(w, row.point.values)
+	row.RecordBytes = round.MeanSize(w, row.point.values)
+	row.BytesPerSecond = row.Figure * row.RecordBytes
 	row.Ack = round.LatencyOf(row.histograms.Ack())
 	row.Delivery = round.LatencyOf(row.histograms.Delivery())
 	row.IsMet = judge(w, row.Lasts, &row.histograms).IsMet

@@ -1,9 +1,13 @@
 package perf
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -230,9 +234,23 @@ func TestBacklog(t *testing.T) {
 		kit.Eq(l, "a group has caught up", row.Lasts, true)
 		between(l, "records", row.Rounds[0].Checked, 2100, 2110)
 
-		o := l.options("backlog=20000 rate=200 workers=1 job-time=10ms duration=1s")
-		o.MaxDisk = 65 << 20
-		kit.Contains(l, l.run(o).Findings[0], "do not catch up")
+		kit.Contains(l, l.run(l.options("backlog=10 rate=100")).Findings[0], "catch up with 10 B")
+
+		began := time.Now()
+		rep := l.run(l.options("backlog=20000 rate=200 workers=1 job-time=10ms duration=1s"))
+		kit.Contains(l, rep.Findings[0], "do not catch up")
+		between(l, "the time until it gives up", time.Since(began), 10*time.Second, 15*time.Second)
+
+		rep = l.run(l.options("backlog=20000 rate=100 workers=1 job-time=10ms duration=1s"))
+		kit.Eq(l, "a backlog that stays lasts", rep.Rows[0].Lasts, false)
+
+		l.cost = time.Second // writing the backlog outlasts the default of MaxPollInterval
+		kit.Contains(l, l.run(l.options("backlog=40000 rate=0.1 duration=1m")).Findings[0], "catch up with")
+
+		l.cost = 0
+		l.send = func(int64, *stream.Record) []stream.Record { return nil }
+		_, err := l.try(l.Context(), l.options("backlog=20000"))
+		kit.Says(l, err, round.ErrFault, "are lost")
 	})
 }
 
@@ -293,7 +311,9 @@ func TestErrorsOfTheTarget(t *testing.T) {
 			rep, err := l.try(l.Context(), o)
 			kit.Says(l, err, stream.ErrDiskFull, "producing to runnel-perf-")
 			kit.Eq(l, "rounds", len(rep.Rows[0].Rounds), 1)
-			kit.Eq(l, "complete", rep.IsComplete, false)
+			kit.Eq(l, "findings", len(rep.Findings), 0)
+			_, err = DecodeReport(bytes.NewReader(kit.Must(json.Marshal(rep))(l)))
+			kit.Says(l, err, err, "ended early")
 		})
 	}
 	withLab(t, func(l *lab) {
@@ -301,6 +321,8 @@ func TestErrorsOfTheTarget(t *testing.T) {
 		rep, err := l.try(l.Context(), l.options("rate=100 topics=40"))
 		kit.Says(l, err, stream.ErrOutcomeUnknown, "creating the topic")
 		kit.Eq(l, "there is a report", rep != nil, false)
+
+		kit.Eq(l, "something is said to be left", strings.Contains(err.Error(), "may be left"), false)
 
 		l.admin = brokenAdmin{Admin: l.engine.Admin(), delete: stream.ErrTimeout}
 		_, err = l.try(l.Context(), l.options("rate=100"))
@@ -351,5 +373,73 @@ func TestSlowLink(t *testing.T) {
 		r := l.run(o).Rows[0].Rounds[0]
 		between(l, "rate", r.Rate, 85, 140)
 		between(l, "slowest ack", r.Ack.Max, 0, 15*time.Second)
+	})
+}
+
+// Neither idle workers, nor many producers, nor large transactions hide that a load is too much.
+func TestOverloadIsNotAbsorbed(t *testing.T) {
+	for _, words := range []string{
+		"rate=30 job-time=10s workers=100 duration=2s", "rate=100 producers=500", "rate=1000 transaction=500 producers=2",
+	} {
+		withLab(t, func(l *lab) {
+			var before int64
+			l.polled = func(n int64) {
+				time.Sleep(time.Duration(n-before) * 20 * ms)
+				before = n
+			}
+			kit.Eq(l, words+" lasts", l.run(l.options(words)).Rows[0].Lasts, false)
+		})
+	}
+	withLab(t, func(l *lab) {
+		between(l, "the rate of long jobs", l.run(l.options("job-time=2s workers=20")).Rows[0].Figure, 9.5, 10.5)
+		kit.Contains(l, strings.Join(l.run(l.options("rate=1000 transaction=5000")).Warnings, ""), "five transactions")
+		kit.Contains(l, l.run(l.options("rate=0.2 duration=1s goal=p99=1s")).Findings[0], "No record was due")
+	})
+}
+
+func TestFailedCommitEndsTheRun(t *testing.T) {
+	withLab(t, func(l *lab) {
+		defer streamtest.FenceNextTxn(l, l.engine)()
+		_, err := l.try(l.Context(), l.options("rate=100 transaction=1000 duration=1s"))
+		kit.Says(l, err, stream.ErrFenced, "producing to")
+	})
+}
+
+// Readers that are slow, but get records, have lost none.
+func TestSlowReadersAreNoLoss(t *testing.T) {
+	withLab(t, func(l *lab) {
+		l.polled = func(int64) { time.Sleep(20 * time.Second) }
+		kit.Eq(l, "checked", l.run(l.options("rate=2000 warmup=0s duration=1s")).Rows[0].Rounds[0].Checked, 2000)
+		_, err := l.try(l.Context(), l.options("goal=p99=1s record-size=100KiB"))
+		kit.Says(l, err, err, "no record was finished")
+	})
+}
+
+// On a server, members take seconds to spread their partitions. That is not part of the measurement.
+func TestGroupIsSpreadFirst(t *testing.T) {
+	withLab(t, func(l *lab) {
+		o := l.options("rate=100 partitions=6 members=3 keys=even warmup=0s duration=10s")
+		o.Targets[0].Connect = func(ctx context.Context, _ Needs) (stream.Client, error) {
+			return cluster.Connect(ctx, []string{"127.0.0.1:9092"}, &cluster.Options{Dial: wire.Dialer(l.engine)})
+		}
+		between(l, "slowest delivery", l.run(o).Rows[0].Delivery.Max, 0, 50*ms)
+	})
+}
+
+func TestInterruptLeavesNoDirectory(t *testing.T) {
+	withLab(t, func(l *lab) {
+		ctx, cancel := context.WithCancel(l.Context())
+		top := l.TempDir()
+		o := l.options("rate=100")
+		o.Targets = []Target{{Name: filepath.Join(top, "new", "scratch")}}
+		o.Progress = func(_ string, records int64) {
+			if records > 0 {
+				cancel()
+			}
+		}
+		_, err := l.try(ctx, o)
+		cancel()
+		kit.Is(l, err, context.Canceled)
+		kit.Eq(l, "files left", len(kit.Must(os.ReadDir(top))(l)), 0)
 	})
 }

@@ -37,7 +37,11 @@ func (p *Plan) Run(ctx context.Context) (*Report, error) {
 			return nil, fmt.Errorf("%s: %w", t.Name, err)
 		}
 		if len(others) > 0 {
-			p.Notef("%s has %s from another run; unless that still runs, delete all that begins with %s", t.Name, others[0], namePrefix)
+			p.Notef("%s has %s from another run; unless that still runs, delete all that begins with %s, %s",
+				t.Name, others[0], namePrefix, howToDelete[s.info.Kind])
+		}
+		if t.KafkaFlags != s.info.KafkaFlags {
+			p.Notef("%s is %s, on which %s has no effect", t.Name, s.info.Kind, t.KafkaFlags)
 		}
 		sites = append(sites, s)
 	}

@@ -22,6 +22,7 @@ func TestSweep(t *testing.T) {
 		isFailed           bool
 	}{
 		{sweep: "workers=16,1,2,4,8", want: "stops rising at workers=4, with 400 /s"},
+		{words: "workers=1 job-time=100ms", sweep: "members=30,31,32", want: "still rises at members=32"},
 		{sweep: "workers=1,2,3", want: "still rises at workers=3, with 300 /s"},
 		{words: "workers=2", sweep: "jobTime=10ms,20ms", want: "stops rising at job-time=10ms, with 200 /s: higher values add less than a " +
 			"tenth, or only noise. At 20ms it has fallen to 100 /s."},
@@ -29,13 +30,14 @@ func TestSweep(t *testing.T) {
 		{words: "workers=8", sweep: "acks=1,all", want: "The difference from all is noise"},
 		{words: "rate=250", sweep: "workers=2,3,4", want: "workers=3 is the lowest value that carries 250 /s. These do too: 4."},
 		{words: "rate=250 goal=p99=1ms", sweep: "workers=3,4", want: "No value of workers carries 250 /s with a p99 of", isFailed: true},
+		{words: "rate=100 workers=2", sweep: "goal=p99=1us,p99=1s", want: "lowest value that carries 100 /s with a p99 of at most 1s"},
 		{words: "rate=390", sweep: "workers=1,2", want: "No value of workers carries 390 /s. The rate still rises at workers=2"},
-		{words: "workers=2", sweep: "rate=50,150,300", want: "It carries 150 /s. It does not carry 300 /s: it finishes 200 /s"},
+		{words: "workers=2", sweep: "rate=50,150,300", want: "It carries 150 /s. It does not carry 300 /s: that keeps 3 workers busy"},
 		{words: "workers=2", sweep: "rate=50,150", want: "each rate up to 150 /s"},
 	} {
 		withLab(t, func(l *lab) {
 			l.cost = 2500 * time.Microsecond
-			o := l.options(c.words + " job-time=10ms warmup=1s duration=2s")
+			o := l.options("job-time=10ms warmup=1s duration=2s " + c.words)
 			o.Sweep = c.sweep
 			rep := l.run(o)
 			kit.Contains(l, rep.Findings[0], c.want)
@@ -94,7 +96,7 @@ func TestTargetsTakeTurns(t *testing.T) {
 		connect := o.Targets[0].Connect
 		o.Targets = nil
 		for i, name := range []string{"quick", "slow"} {
-			o.Targets = append(o.Targets, Target{name, func(ctx context.Context, n Needs) (stream.Client, error) {
+			o.Targets = append(o.Targets, Target{Name: name, Connect: func(ctx context.Context, n Needs) (stream.Client, error) {
 				l.cost = time.Duration(5+5*i) * ms
 				if n.HasQueues {
 					order = append(order, name)
@@ -177,6 +179,7 @@ func TestPlansThatAreRefused(t *testing.T) {
 		"partitions=0: want a whole":        {sweep: "partitions=0,1"},
 		"record-size=1KiB is given twice":   {sweep: "record-size=1024,1KiB"},
 		"workers=0: --job-time needs":       {words: "job-time=1ms", sweep: "workers=0,1"},
+		"measure different things":          {sweep: "backlog=0,1MB"},
 		"need readers":                      {words: "groups=0 workers=1"},
 		"behind a backlog":                  {words: "backlog=1MB goal=p99=1s"},
 		"needs --acks all":                  {words: "transaction=5 acks=1"},

@@ -22,7 +22,9 @@ type Fact struct{ Name, Text string }
 func (p *Plan) Describe() string {
 	main := []string{"partitions", "producers", "send", "acks", "record-size", "groups", "duration"}
 	settings, defaults := p.settings(), workload.Default()
-	defaults.Duration = p.points[0].workload.Duration // which decides the default of the warm-up
+	warmupByDefault := workload.Default()
+	warmupByDefault.Duration = p.points[0].workload.Duration
+	warmupByDefault.JobTime = p.points[0].workload.JobTime
 	var flags []string
 	for _, s := range workload.Settings {
 		text := settings[s.Flag]
@@ -33,7 +35,8 @@ func (p *Plan) Describe() string {
 		case s.Flag == p.sweep.Flag:
 			flags = append(flags, fmt.Sprintf("--sweep %s=%s", s.Flag, text))
 		case s.Flag == "name", s.Flag == "record-size" && p.Workload.PayloadFile != "" && !p.Workload.IsRandomized:
-		case slices.Contains(main, s.Flag) || settings[s.Flag] != s.Get(defaults):
+		case s.Flag == "warmup" && text == s.Get(warmupByDefault):
+		case s.Flag == "warmup" || slices.Contains(main, s.Flag) || settings[s.Flag] != s.Get(defaults):
 			flags = append(flags, fmt.Sprintf("--%s %s", s.Flag, text))
 		}
 	}
@@ -112,17 +115,22 @@ func (rep *Report) columns() []column {
 	}
 }
 
-// figureName says what the rows' figures are.
-func (rep *Report) figureName() string {
-	switch w := rep.Rows[len(rep.Rows)-1].point.workload; {
+// figureOf says what the main figure of a workload is.
+func figureOf(w workload.Workload) string {
+	switch {
 	case w.IsSearch():
 		return "highest rate"
 	case w.Backlog > 0:
 		return "catching up"
-	case rep.Sweep == "rate":
-		return "finished"
 	}
 	return "rate"
+}
+
+func (rep *Report) figureName() string {
+	if name := figureOf(rep.Rows[0].point.workload); name != "rate" || rep.Sweep != "rate" {
+		return name
+	}
+	return "finished" // the first column has the rate that was offered
 }
 
 func formatLatency(l *round.Latency) string {
@@ -139,7 +147,7 @@ func verdictOf(r *Row) string {
 	case w.Rate == 0 && r.Lasts, w.IsSearch():
 		return ""
 	case !r.Lasts:
-		return "falls behind"
+		return "falls behind" + inSomeRounds(r)
 	case !r.IsMet:
 		return "misses the goal"
 	case w.Goal.IsSet():

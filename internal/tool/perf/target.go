@@ -27,17 +27,28 @@ const (
 	Kafka    Kind = "Apache Kafka"
 )
 
+// howToDelete names the tool that removes what a killed run has left.
+var howToDelete = map[Kind]string{
+	Embedded: "with its files",
+	Server:   "with 'runnel groups delete' and 'runnel topics delete' on the server's directory",
+	Kafka:    "with kafka-consumer-groups and kafka-topics",
+}
+
 // TargetInfo describes a target.
 type TargetInfo struct {
 	Name       string `json:"name"`
 	Kind       Kind   `json:"kind"`
 	FileSystem string `json:"file_system,omitzero"` // of a directory, where that is known
+	KafkaFlags string `json:"kafka_flags,omitzero"` // for the topics on Kafka
 	MaxDisk    int64  `json:"max_disk_bytes"`
 }
 
 func (t TargetInfo) describe() string {
 	if t.FileSystem != "" {
 		return fmt.Sprintf("%s, on %s", t.Kind, t.FileSystem)
+	}
+	if t.KafkaFlags != "" {
+		return fmt.Sprintf("%s, with %s", t.Kind, t.KafkaFlags)
 	}
 	return string(t.Kind)
 }
@@ -75,6 +86,7 @@ func (s *site) prepare(ctx context.Context, prefix string) (others []string, err
 			}
 			if isKafka {
 				s.info.Kind = Kafka
+				s.info.KafkaFlags = s.KafkaFlags
 			}
 		}
 		topics, _ := client.Admin().Topics(ctx) // the run needs no right to list them

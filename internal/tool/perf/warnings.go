@@ -56,7 +56,10 @@ func warningsOf(row *Row, cpus int) (warnings []string) {
 		"A round ended early, at its bound on the disk. Raise --max-disk.")
 	add(r.Signs.IsStarting, "The rate had not settled, as with many new partitions. Raise --warmup and --duration.")
 	add(spreadOf(row) > 1.3, "The rounds differ by more than 30 %. Use a quiet machine, or raise --duration.")
-	add(r.Rate*r.Seconds < 100, "A round measured fewer than 100 records, which is too few for a p99. Raise --duration.")
+	add(r.Rate*r.Seconds < 100, "A round finished fewer than 100 records, which is too few for a p99. Raise --duration.")
+	const few = 5
+	add(r.Seconds < few*w.JobTime.Seconds() || r.Rate*r.Seconds < few*float64(w.Transaction)*float64(w.Producers)*float64(w.Topics),
+		"A round is shorter than five jobs or five transactions of a producer, so its figures are rough. Raise --duration.")
 	add(w.JobTime > 0 && r.Signs.JobTime > w.JobTime*11/10,
 		"The jobs took over a tenth longer than --job-time, since the system's timers can be a millisecond late.")
 	add(!w.IsQueue() && w.Groups > 0 && w.Members > w.Partitions, "A group has more members than partitions, so some read nothing.")

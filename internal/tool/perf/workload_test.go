@@ -46,7 +46,7 @@ goal: p99.9=20ms
 
 func TestFileHasEachSetting(t *testing.T) {
 	want := workloadOf(t, `topics=2 partitions=12 keys=even record-size=6 payload-file=values/order.bin random-share=0.25 random-values=10
-		groups=2 members=2 producers=3 rate=40k backlog=2GiB drain-share=0.9 duration=20m warmup=1m send=wait transaction=5 compression=lz4
+		groups=2 members=2 producers=3 rate=40k backlog=2GiB drain-share=0.9 duration=20m warmup=1m0.00075s send=wait transaction=5 compression=lz4
 		linger=2ms batch-size=65536 key-count=50 workers=4 job-time=1500us goal=p99.9=20ms`)
 	want.Name = "Orders: noon"
 	var utf16 []byte

@@ -38,16 +38,7 @@ func (m *measurement) begin() {
 func (m *measurement) run(ctx context.Context) {
 	w := m.Workload
 	if m.backlog > 0 {
-		// Readers that have caught up are still behind by what is under way.
-		left := int64(max(float64(m.backlog)*(1-w.DrainShare), min(w.Rate*leastLead.Seconds(), float64(m.backlog)/10)))
-		m.watch(ctx, "catching up", m.full.c, func(c counts) bool {
-			m.note(c)
-			isBacklogRead := c.delivered >= int64(float64(m.backlog)*w.DrainShare)
-			if isBacklogRead && (w.Rate == 0 || c.sent-c.delivered <= left+m.underWay()) {
-				m.caughtUp = &c
-			}
-			return m.caughtUp != nil
-		})
+		m.catchUp(ctx)
 		m.until.Store(int64(m.now() + w.Duration))
 	}
 	end := time.Duration(m.until.Load())
@@ -67,10 +58,34 @@ func (m *measurement) run(ctx context.Context) {
 	m.series = append(m.series, last)
 }
 
+// stuckTime is how long a backlog may fail to shrink before the readers count as unable to catch up.
+const stuckTime = 10 * time.Second
+
+// catchUp returns when the readers have caught up, or have stopped gaining.
+func (m *measurement) catchUp(ctx context.Context) {
+	w := m.Workload
+	// Readers that have caught up are still behind by what is under way.
+	left := int64(max(float64(m.backlog)*(1-w.DrainShare), min(w.Rate*leastLead.Seconds(), float64(m.backlog)/10))) + m.underWay()
+	var least int64 = never
+	var leastAt time.Duration
+	m.watch(ctx, "catching up", m.full.c, func(c counts) bool {
+		m.note(c)
+		waiting := c.sent - c.delivered
+		if c.delivered >= int64(float64(m.backlog)*w.DrainShare) && (w.Rate == 0 || waiting <= left) {
+			m.caughtUp = &c
+			return true
+		}
+		if waiting < least {
+			least, leastAt = waiting, c.at
+		}
+		return c.at-leastAt > stuckTime+w.JobTime
+	})
+}
+
 // underWay returns how many records may wait in a system that keeps up, because they are in open transactions or in work.
 func (r *round) underWay() int64 {
 	w := r.Workload
-	return r.producerCount()*int64(w.Transaction+1) + int64(w.Topics)*int64(w.Members)*int64(w.Workers)
+	return r.producerCount()*int64(w.Transaction+1) + int64(w.AllWorkers())
 }
 
 func (m *measurement) note(c counts) {

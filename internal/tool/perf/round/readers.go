@@ -169,7 +169,7 @@ func (g *group) isSpread(partitions int) bool {
 }
 
 // joinTime is how long a group may take to spread its partitions.
-const joinTime = 2 * time.Minute
+const joinTime = time.Minute
 
 func (r *round) awaitGroups(ctx context.Context) error {
 	for _, t := range r.topics {
@@ -180,7 +180,8 @@ func (r *round) awaitGroups(ctx context.Context) error {
 					return ctx.Err()
 				}
 				if r.now()-began > joinTime {
-					return fmt.Errorf("%w: the group %s has not spread its partitions after %v", stream.ErrTimeout, g.name, joinTime)
+					return fmt.Errorf("%w: the group %s has not spread its partitions after %v; the addresses of one --servers must be of one cluster",
+						stream.ErrTimeout, g.name, joinTime)
 				}
 			}
 		}

@@ -2,6 +2,7 @@ package round
 
 import (
 	"encoding/binary"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -43,12 +44,13 @@ func stampOf(value []byte) (_ stamp, ok bool) {
 // MeanSize returns the mean bytes of a record's key and value.
 func MeanSize(w workload.Workload, values [][]byte) float64 {
 	if w.Keys == workload.NoKeys {
-		return meanValue(values)
+		return MeanValue(values)
 	}
-	return meanValue(values) + keySize
+	return MeanValue(values) + keySize
 }
 
-func meanValue(values [][]byte) float64 {
+// MeanValue returns the mean bytes of a value, as it is sent.
+func MeanValue(values [][]byte) float64 {
 	sum := 0.0
 	for _, value := range values {
 		sum += float64(max(len(value), StampSize))
@@ -58,7 +60,7 @@ func meanValue(values [][]byte) float64 {
 
 // BacklogRecords returns how many records are written before the readers start.
 func BacklogRecords(w workload.Workload, values [][]byte) int64 {
-	return int64(float64(w.Backlog) / meanValue(values))
+	return int64(math.Ceil(float64(w.Backlog) / MeanValue(values)))
 }
 
 func largest(values [][]byte) (size int) {

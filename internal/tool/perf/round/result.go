@@ -39,8 +39,8 @@ type Result struct {
 type Signs struct {
 	// IsCut says that MaxRecords ended the measurement.
 	IsCut bool
-	// IsStarting says that a round without a rate was much quicker in its last third than in its first, or that most of its records
-	// took over half of its time.
+	// IsStarting says that a round at its limit was much quicker in its last third than in its first. Without a rate, it is also
+	// set if most records took over half of the round.
 	IsStarting bool
 	// Idle is the share of their time in which the producers waited, for a record's time or for the target.
 	Idle float64
@@ -127,14 +127,22 @@ func (m *measurement) moments() (moments []Moment) {
 	return moments
 }
 
+// jitter is a delay that a busy machine has at any rate.
+const jitter = 25 * time.Millisecond
+
 // lasts compares the least backlog of the last third of the measurement with that of the first. So a stall that is made up for is no
-// growth. A growth of a hundredth of the records between the thirds is noise.
+// growth. A growth of a hundredth of the records between the thirds is noise, and so is one of those that are due within jitter.
 func (m *measurement) lasts() bool {
 	if m.backlog > 0 && m.caughtUp == nil {
 		return false
 	}
-	if m.Workload.Rate == 0 {
+	w := m.Workload
+	if w.Rate == 0 {
 		return true
+	}
+	// A job counts when it starts, so too few workers show only once all are busy.
+	if w.Rate*w.JobTime.Seconds() > w.AllWorkers() {
+		return false
 	}
 	series := m.series
 	if m.caughtUp != nil {
@@ -145,13 +153,17 @@ func (m *measurement) lasts() bool {
 	least := func(part []counts) int64 {
 		least := int64(never)
 		for _, c := range part {
-			least = min(least, m.backlogAt(c))
+			waiting := m.backlogAt(c)
+			if w.Transaction > 0 { // an open transaction waits for its own later records, and not for the target
+				waiting -= c.sent - c.acknowledged
+			}
+			least = min(least, waiting)
 		}
 		return least
 	}
 	late := series[len(series)-third:]
 	growth := least(late) - least(series[:third])
-	return growth <= (late[0].owed-series[0].owed)/100+m.producerCount()*int64(m.Workload.Transaction+1)
+	return growth <= max((late[0].owed-series[0].owed)/100, int64(w.Rate*jitter.Seconds()))+1
 }
 
 func (m *measurement) areReadersBehind() bool {
@@ -165,10 +177,11 @@ func (m *measurement) areReadersBehind() bool {
 
 func (m *measurement) isStarting(medianAck time.Duration) bool {
 	last := len(m.series) - 1
-	if m.Workload.Rate > 0 || m.backlog > 0 || last < 3 {
+	if (m.Workload.Rate > 0 && m.lasts()) || m.backlog > 0 || last < 3 {
 		return false
 	}
 	early := m.finished(m.series[last/3]) - m.finished(m.series[0])
 	late := m.finished(m.series[last]) - m.finished(m.series[last-last/3])
-	return late > 2*early || 2*medianAck > m.series[last].at-m.series[0].at
+	isLumpy := m.Workload.Rate == 0 && 2*medianAck > m.series[last].at-m.series[0].at
+	return late > 2*early || early == 0 || isLumpy
 }

@@ -106,7 +106,6 @@ func Run(ctx context.Context, client stream.Client, c Config) (_ Result, err err
 		if ctx.Err() != nil {
 			err = context.Cause(ctx) // other errors follow from it
 		}
-		r.hurry.give()
 		fail(context.Canceled)
 		err = errors.Join(err, r.remove(context.WithoutCancel(ctx)))
 	}()

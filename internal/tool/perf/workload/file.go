@@ -100,7 +100,7 @@ func (w *Workload) setKey(key string, node *yaml.Node) error {
 	if _, err := strconv.ParseFloat(text, 64); err == nil {
 		text += s.unit
 	}
-	if err := s.value(w).Set(text); err != nil {
+	if err := w.set(s, text); err != nil {
 		return fmt.Errorf("%s: %w", key, err)
 	}
 	return nil

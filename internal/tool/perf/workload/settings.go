@@ -124,11 +124,12 @@ var Settings = []Setting{
 		value: func(w *Workload) value { return goal{&w.Goal} },
 	}, {
 		Flag: "warmup", Key: "warmupDurationMinutes", unit: "m",
-		Usage: "`duration` of the warm-up of each round (default a fifth of --duration, up to 1m)",
+		Usage: "`duration` of the warm-up of each round (default about a fifth of --duration, up to 1m)",
 		value: func(w *Workload) value { return warmup{w} },
 	}, {
-		Flag: "duration", Key: "testDurationMinutes", unit: "m", Usage: "`duration` that each round measures",
-		value: func(w *Workload) value { return span{&w.Duration, 100 * time.Millisecond, 30 * day} },
+		Flag: "duration", Key: "testDurationMinutes", unit: "m",
+		Usage: "`duration` that each round measures (default 2.5s, or ten times --job-time)",
+		value: func(w *Workload) value { return duration{w} },
 	},
 }
 
@@ -148,6 +149,8 @@ func (s Setting) Amount(w Workload) (_ float64, isAmount bool) {
 		return float64(*v.field), true
 	case span:
 		return float64(*v.field), true
+	case duration:
+		return float64(w.Duration), true
 	case goal:
 		return float64(v.field.Limit), true
 	}
@@ -176,8 +179,16 @@ func (w Workload) With(s Setting, text string) (Workload, error) {
 		w.IsRandomized = false
 		w.fileDir = ""
 	}
-	err := s.value(&w).Set(text)
+	err := w.set(s, text)
 	return w, err
+}
+
+func (w *Workload) set(s Setting, text string) error {
+	err := s.value(w).Set(text)
+	if !w.hasDuration {
+		w.Duration = max(defaultDuration, jobsPerRound*w.JobTime)
+	}
+	return err
 }
 
 // Texts returns all settings by the names of their flags.

@@ -109,6 +109,15 @@ func (v span) Set(s string) (err error) {
 	return nil
 }
 
+type duration struct{ workload *Workload }
+
+func (v duration) String() string { return v.workload.Duration.String() }
+
+func (v duration) Set(s string) error {
+	v.workload.hasDuration = true
+	return span{&v.workload.Duration, 100 * time.Millisecond, 30 * day}.Set(s)
+}
+
 type warmup struct{ workload *Workload }
 
 func (v warmup) String() string { return v.workload.Warmup().String() }

@@ -45,8 +45,9 @@ type Workload struct {
 	Goal     Goal
 	Duration time.Duration
 
-	warmup  *time.Duration // nil: the default
-	fileDir string         // of the workload file, if PayloadFile comes from there
+	warmup      *time.Duration // nil: the default
+	hasDuration bool           // Duration is not the default
+	fileDir     string         // of the workload file, if PayloadFile comes from there
 }
 
 // Send says how a producer calls its client.
@@ -81,11 +82,17 @@ func (g Goal) IsSet() bool { return g.Limit > 0 }
 // Percentile returns the name of the goal's percentile, such as "p99".
 func (g Goal) Percentile() string { return fmt.Sprintf("p%g", float64(g.PerMille)/10) }
 
+// A round measures for defaultDuration, or for the time of jobsPerRound jobs if that is longer. Idle workers would absorb a shorter one.
+const (
+	defaultDuration = 2500 * time.Millisecond
+	jobsPerRound    = 10
+)
+
 // Default returns the workload without any flag.
 func Default() Workload {
 	return Workload{
 		Topics: 1, Partitions: 1, Producers: 1, Acks: stream.AcksSynced, KeyCount: 10_000, RecordSize: 100, RandomShare: 1, PoolSize: 1000,
-		Groups: 1, Members: 1, DrainShare: 1, Duration: 2500 * time.Millisecond,
+		Groups: 1, Members: 1, DrainShare: 1, Duration: defaultDuration,
 	}
 }
 
@@ -95,11 +102,17 @@ func (w Workload) Warmup() time.Duration {
 	if w.warmup != nil {
 		return *w.warmup
 	}
-	return min(w.Duration/5, time.Minute)
+	// Workers that have started together take their jobs in waves. Half a job more puts both ends of the measurement between two waves.
+	return min(w.Duration/5, time.Minute) + w.JobTime/2
 }
 
 // IsQueue reports whether the readers are queues.
 func (w Workload) IsQueue() bool { return w.Workers > 0 }
+
+// AllWorkers returns the workers of one queue of each topic, together.
+func (w Workload) AllWorkers() float64 {
+	return float64(w.Topics) * float64(w.Members) * float64(w.Workers)
+}
 
 // IsSearch reports whether the rate is to be found.
 func (w Workload) IsSearch() bool { return w.Goal.IsSet() && w.Rate == 0 }
