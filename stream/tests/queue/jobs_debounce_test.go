@@ -162,19 +162,24 @@ func TestReplacementPassesOnTheSlotWithinABatch(t *testing.T) {
 	})
 }
 
-// So does a job that has lost its record, which the queue notices when its id comes again.
+// So does a job that has lost its record. With more such jobs than a round drops, the queue may notice that when the id comes again.
 func TestRemovedJobPassesOnTheSlotWithinABatch(t *testing.T) {
 	withRunnelRig(t, removesRecords, 0, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{PerKey: 1})
+		var earlier []stream.Record
+		for i := range 3000 {
+			earlier = append(earlier, jobRecord("later", stream.JobID(fmt.Sprint(i)), in(time.Hour)))
+		}
+		kit.Must(r.producer().ProduceAll(r.ctx, earlier, nil))(t)
 		r.enqueue("key", "old", stream.JobID("doc"))
-		kit.Advance(time.Second)
-		r.ok(q.Close(r.ctx))
-		r.ok(r.client().Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{{Topic: "jobs"}: 1}))
+		kit.Must(r.jobsOf("q").Get(r.ctx, "doc"))(t)
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{{Topic: "jobs"}: -1}))
+
 		records := []stream.Record{jobRecord("plain"), jobRecord("new", stream.JobID("doc"), in(time.Hour))}
 		for i := range records {
 			records[i].Key = []byte("key")
 		}
 		kit.Must(r.producer().ProduceAll(r.ctx, records, nil))(t)
-		r.take(r.queue(stream.QueueConfig{PerKey: 1}), "plain#1")
+		r.receiveWithin(time.Minute, q, 0, "plain#1")
 	})
 }
