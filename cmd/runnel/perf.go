@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -215,7 +216,7 @@ func (a *app) printMeasurement(r ops.PerfResult, req ops.PerfRequest, verb strin
 	return a.out.result(r, "%s", text)
 }
 
-func formatLatency(l *ops.PerfLatency) string {
+func formatLatency(l *stats.Latency) string {
 	return fmt.Sprintf("avg %v, p50 %v, p95 %v, p99 %v, p99.9 %v, max %v", threeDigits(l.Avg),
 		threeDigits(l.P50), threeDigits(l.P95), threeDigits(l.P99), threeDigits(l.P999), threeDigits(l.Max))
 }

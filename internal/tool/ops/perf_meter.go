@@ -11,26 +11,16 @@ import (
 type PerfResult struct {
 	Total bool `json:"total"`
 	// IsSteadyState marks the result without PerfRequest.WarmupRecords, which comes just before the total.
-	IsSteadyState    bool         `json:"steady_state,omitzero"`
-	Records          int64        `json:"records"`
-	Bytes            int64        `json:"bytes"` // of keys and values
-	Seconds          float64      `json:"seconds"`
-	RecordsPerSecond float64      `json:"records_per_second"`
-	BytesPerSecond   float64      `json:"bytes_per_second"`
-	Latency          *PerfLatency `json:"latency_ns,omitzero"`
+	IsSteadyState    bool           `json:"steady_state,omitzero"`
+	Records          int64          `json:"records"`
+	Bytes            int64          `json:"bytes"` // of keys and values
+	Seconds          float64        `json:"seconds"`
+	RecordsPerSecond float64        `json:"records_per_second"`
+	BytesPerSecond   float64        `json:"bytes_per_second"`
+	Latency          *stats.Latency `json:"latency_ns,omitzero"`
 	// FromDue is set if the request has a throughput. It measures from when each record was due, while Latency measures from when it
 	// was sent. So FromDue includes the time for which a stall has kept records from being sent.
-	FromDue *PerfLatency `json:"from_due_ns,omitzero"`
-}
-
-// PerfLatency sums up the latencies of all records. Percentiles are up to 1/64 too high.
-type PerfLatency struct {
-	Avg  time.Duration `json:"avg"`
-	P50  time.Duration `json:"p50"`
-	P95  time.Duration `json:"p95"`
-	P99  time.Duration `json:"p99"`
-	P999 time.Duration `json:"p99_9"`
-	Max  time.Duration `json:"max"`
+	FromDue *stats.Latency `json:"from_due_ns,omitzero"`
 }
 
 // tally is what has been measured since a moment.
@@ -45,20 +35,9 @@ func (t *tally) result(until time.Time) PerfResult {
 	if r.Seconds > 0 {
 		r.RecordsPerSecond, r.BytesPerSecond = float64(r.Records)/r.Seconds, float64(r.Bytes)/r.Seconds
 	}
-	r.Latency = summaryOf(&t.latency)
-	r.FromDue = summaryOf(&t.fromDue)
+	r.Latency = t.latency.Latency()
+	r.FromDue = t.fromDue.Latency()
 	return r
-}
-
-// summaryOf returns the mean, maximum and percentiles of a histogram, or nil if it is empty.
-func summaryOf(h *stats.Histogram) *PerfLatency {
-	if h.Count() == 0 {
-		return nil
-	}
-	return &PerfLatency{
-		Avg: h.Mean(), Max: h.Max(),
-		P50: h.Quantile(500), P95: h.Quantile(950), P99: h.Quantile(990), P999: h.Quantile(999),
-	}
 }
 
 // meter measures one run. addSent may be called from any goroutine, the other methods from one.

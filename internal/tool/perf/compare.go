@@ -48,10 +48,10 @@ func changesFrom(before, after *Row, tolerance float64) (changes []Change) {
 	}
 	for _, latency := range []struct {
 		name string
-		of   func(round.Result) *round.Latency
+		of   func(round.Result) *stats.Latency
 	}{
-		{"p99 of the ack", func(r round.Result) *round.Latency { return r.Ack }},
-		{"p99 of the delivery", func(r round.Result) *round.Latency { return r.Delivery }},
+		{"p99 of the ack", func(r round.Result) *stats.Latency { return r.Ack }},
+		{"p99 of the delivery", func(r round.Result) *stats.Latency { return r.Delivery }},
 	} {
 		if a, b := tailsOf(before, latency.of), tailsOf(after, latency.of); len(a) > 0 && len(b) > 0 {
 			changes = append(changes, newChange(latency.name, a, b, tolerance, Worse, Better))
@@ -60,7 +60,7 @@ func changesFrom(before, after *Row, tolerance float64) (changes []Change) {
 	return changes
 }
 
-func tailsOf(row *Row, of func(round.Result) *round.Latency) (tails []float64) {
+func tailsOf(row *Row, of func(round.Result) *stats.Latency) (tails []float64) {
 	for _, r := range row.Rounds {
 		if l := of(r); l != nil {
 			tails = append(tails, float64(l.P99))

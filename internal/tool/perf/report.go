@@ -48,8 +48,8 @@ type Row struct {
 	Figure         float64   `json:"records_per_second"`
 	BytesPerSecond float64   `json:"bytes_per_second"`
 	// Ack and Delivery are of the records of all rounds, so that a stall in one round shows.
-	Ack      *round.Latency `json:"ack_ns"`
-	Delivery *round.Latency `json:"delivery_ns"`
+	Ack      *stats.Latency `json:"ack_ns"`
+	Delivery *stats.Latency `json:"delivery_ns"`
 	// Lasts says that no round's backlog grew, and IsMet that the goal is met too, if there is one.
 	Lasts bool `json:"lasts"`
 	IsMet bool `json:"meets_goal"`
@@ -123,8 +123,8 @@ func (row *Row) sumUp() {
 	row.Figure = stats.Median(row.Figures)
 	row.RecordBytes = round.MeanSize(w, row.point.values)
 	row.BytesPerSecond = row.Figure * row.RecordBytes
-	row.Ack = round.LatencyOf(row.histograms.Ack())
-	row.Delivery = round.LatencyOf(row.histograms.Delivery())
+	row.Ack = row.histograms.Ack().Latency()
+	row.Delivery = row.histograms.Delivery().Latency()
 	row.IsMet = judge(w, row.Lasts, &row.histograms).IsMet
 	if w.IsSearch() {
 		row.IsMet = row.Figure > 0

@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -206,7 +207,7 @@ func TestWarnings(t *testing.T) {
 		"each waits for its record":   {words: "send=wait", kind: Embedded, cores: 0.2},
 		"busy all the time":           {kind: Embedded, cores: 1.2},
 		"woke late": {words: "rate=100", kind: Embedded,
-			result: round.Result{Lasts: true, Ack: &round.Latency{P99: 5 * ms}, Signs: round.Signs{Oversleep: 3 * ms}}},
+			result: round.Result{Lasts: true, Ack: &stats.Latency{P99: 5 * ms}, Signs: round.Signs{Oversleep: 3 * ms}}},
 		"": {kind: Kafka, cores: 0.5, result: round.Result{MachineBusy: 0.4, Signs: round.Signs{Idle: 0.5}}},
 	} {
 		row := &Row{
@@ -280,7 +281,7 @@ func FuzzBaseline(f *testing.F) {
 		if err != nil {
 			return
 		}
-		row := &Row{Figures: []float64{1, 2}, Rounds: []round.Result{{Ack: &round.Latency{}}}, point: plan.points[0], site: &site{}}
+		row := &Row{Figures: []float64{1, 2}, Rounds: []round.Result{{Ack: &stats.Latency{}}}, point: plan.points[0], site: &site{}}
 		rep := &Report{Targets: []TargetInfo{{}}, Rows: []*Row{row}, plan: plan}
 		rep.compare(baseline)
 		kit.Must(json.Marshal(rep))(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/runnelmq/runnel/internal/tool/chart"
-	"github.com/runnelmq/runnel/internal/tool/perf/round"
 	"github.com/runnelmq/runnel/internal/tool/perf/workload"
+	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
 // This file has the text that the terminal and the page share.
@@ -133,7 +133,7 @@ func (rep *Report) figureName() string {
 	return "finished" // the first column has the rate that was offered
 }
 
-func formatLatency(l *round.Latency) string {
+func formatLatency(l *stats.Latency) string {
 	if l == nil {
 		return ""
 	}

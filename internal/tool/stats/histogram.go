@@ -69,3 +69,21 @@ func longestIn(bucket int) time.Duration {
 	kept := time.Duration(bucket - droppedBits*bucketsPerDoubling)
 	return (kept+1)<<droppedBits - 1
 }
+
+// A Latency sums up a histogram. Its percentiles are up to 1/64 too high.
+type Latency struct {
+	Avg  time.Duration `json:"avg"`
+	P50  time.Duration `json:"p50"`
+	P95  time.Duration `json:"p95"`
+	P99  time.Duration `json:"p99"`
+	P999 time.Duration `json:"p99_9"`
+	Max  time.Duration `json:"max"`
+}
+
+// Latency returns nil if the histogram is empty.
+func (h *Histogram) Latency() *Latency {
+	if h.count == 0 {
+		return nil
+	}
+	return &Latency{Avg: h.Mean(), P50: h.Quantile(500), P95: h.Quantile(950), P99: h.Quantile(990), P999: h.Quantile(999), Max: h.max}
+}

@@ -18,8 +18,8 @@ type Result struct {
 	// Lasts is false if the records that were due and not yet read grew in number.
 	Lasts bool `json:"lasts"`
 	// Ack and Delivery are nil if no record was due in the measurement. Delivery is also nil without a group.
-	Ack      *Latency `json:"ack_ns"`
-	Delivery *Latency `json:"delivery_ns"`
+	Ack      *stats.Latency `json:"ack_ns"`
+	Delivery *stats.Latency `json:"delivery_ns"`
 	// CatchUp is nil without a backlog, and if the readers did not catch up.
 	CatchUp *CatchUp `json:"catch_up,omitzero"`
 	// Checked counts the records of the whole round. Each reached each group once, and in order unless the group is a queue.
@@ -52,24 +52,6 @@ type Signs struct {
 	JobTime time.Duration
 }
 
-// A Latency sums up times from when records were due. Its percentiles are up to 1/64 too high.
-type Latency struct {
-	Mean time.Duration `json:"avg"`
-	P50  time.Duration `json:"p50"`
-	P95  time.Duration `json:"p95"`
-	P99  time.Duration `json:"p99"`
-	P999 time.Duration `json:"p99_9"`
-	Max  time.Duration `json:"max"`
-}
-
-// LatencyOf returns nil for an empty histogram.
-func LatencyOf(h *stats.Histogram) *Latency {
-	if h.Count() == 0 {
-		return nil
-	}
-	return &Latency{h.Mean(), h.Quantile(500), h.Quantile(950), h.Quantile(990), h.Quantile(999), h.Max()}
-}
-
 // CatchUp says how the readers worked off a backlog.
 type CatchUp struct {
 	Seconds float64 `json:"seconds"`
@@ -97,7 +79,7 @@ func (m *measurement) result(size float64) (Result, error) {
 	sum := m.meters.sum()
 	result := Result{
 		Offered: m.Workload.Rate, Seconds: seconds, Rate: float64(records) / seconds, BytesPerSecond: float64(records) * size / seconds,
-		Lasts: m.lasts(), Ack: LatencyOf(&sum.ack), Delivery: LatencyOf(&sum.delivery), Checked: m.count().sent,
+		Lasts: m.lasts(), Ack: sum.ack.Latency(), Delivery: sum.delivery.Latency(), Checked: m.count().sent,
 		CPUSeconds: m.cpu.Seconds(), MachineBusy: m.busy, Series: m.moments(), Histograms: &sum.Histograms,
 		Signs: Signs{
 			IsCut: m.isCut, Idle: (last.idle - first.idle).Seconds() / seconds / float64(m.producerCount()),
