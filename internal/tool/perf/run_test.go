@@ -173,6 +173,21 @@ func TestDiskIsBounded(t *testing.T) {
 	})
 }
 
+func TestQuickProducerMayUseTheRoomOfASlowOne(t *testing.T) {
+	withLab(t, func(l *lab) {
+		l.cost = time.Millisecond
+		l.send = func(_ int64, r *stream.Record) []stream.Record {
+			if strings.HasSuffix(r.Topic, "-t1") {
+				time.Sleep(100 * time.Millisecond)
+			}
+			return []stream.Record{*r}
+		}
+		o := l.options("topics=2 record-size=920 duration=1h")
+		o.MaxDisk = 64<<20 + 2*96<<10 + 4_000_000
+		kit.Eq(l, "records", l.run(o).Rows[0].Rounds[0].Checked, 2000)
+	})
+}
+
 func TestPlansThatAreRefused(t *testing.T) {
 	for want, c := range map[string]struct{ words, sweep string }{
 		`no setting "partition"`:            {sweep: "partition=1,2"},

@@ -39,7 +39,6 @@ type producer struct {
 	meter  *meter
 
 	generator generator
-	limit     int64 // its share of MaxRecords
 	burstSize int64
 	check     func(stream.Receipt, error) // the callback of a record that is not timed
 	alarm     *host.Alarm
@@ -63,7 +62,6 @@ func (r *round) newProducer(t *topic) *producer {
 	w := r.Workload
 	p := &producer{round: r, topic: t, turn: len(r.producers), meter: r.meters.pick()}
 	p.generator = newGenerator(w, r.Values, t.name, len(t.producers), uint64(p.turn))
-	p.limit = r.MaxRecords / r.producerCount()
 	p.check = func(_ stream.Receipt, err error) {
 		if err != nil {
 			r.fail(p.wrap(err))
@@ -107,6 +105,7 @@ func (r *round) openProducers(ctx context.Context, t *topic) (err error) {
 // fill writes the producer's share of the backlog, in bulk. size is the mean bytes of a record.
 func (p *producer) fill(ctx context.Context, records int64, size float64) error {
 	const bytesPerCommit = 1 << 20 // small transactions would take long, and are not measured here
+	p.round.wanted.Add(records)
 	p.burstSize = burstRecords
 	if each := int64(p.round.Workload.Transaction); each > 0 {
 		p.txnSize = max(each, int64(bytesPerCommit/size))
@@ -138,12 +137,16 @@ func (p *producer) run(ctx context.Context, size float64) error {
 	p.txnSize = int64(w.Transaction)
 	p.window = p.newWindow(size)
 
-	for now := r.now(); p.sent.Load() < p.limit; {
+	for now := r.now(); ; {
 		due, woke, ok := next(ctx, now)
 		if !ok {
 			break
 		}
-		if err := p.send(ctx, burst{due, p.nextSize()}, w.Send); err != nil {
+		records := r.reserve(p.nextSize())
+		if records == 0 {
+			break
+		}
+		if err := p.send(ctx, burst{due, records}, w.Send); err != nil {
 			return err
 		}
 		idle := woke - now
@@ -161,28 +164,35 @@ func (p *producer) run(ctx context.Context, size float64) error {
 
 // nextSize returns the number of records of the next burst.
 func (p *producer) nextSize() int64 {
-	size := min(p.burstSize, p.limit-p.sent.Load())
 	if p.txnSize > 0 {
-		return min(size, p.txnSize-p.txnRecords)
+		return min(p.burstSize, p.txnSize-p.txnRecords)
 	}
-	return size
+	return p.burstSize
+}
+
+// reserve takes up to so many records from MaxRecords, and returns how many it got. The producers have no fixed shares, since the quickest
+// of many would end the round long before the disk is full.
+func (r *round) reserve(records int64) int64 {
+	wanted := r.wanted.Add(records)
+	if wanted >= r.MaxRecords/4 {
+		r.warm.give()
+	}
+	excess := wanted - r.MaxRecords
+	if excess < 0 {
+		return records
+	}
+	r.full.give()
+	return max(records-excess, 0)
 }
 
 // send gives a burst to the client. It begins and commits transactions as they are due.
 func (p *producer) send(ctx context.Context, b burst, how workload.Send) (err error) {
-	r := p.round
 	if p.txnSize > 0 && p.txn == nil {
 		if p.txn, err = p.client.Begin(ctx); err != nil {
 			return p.wrap(err)
 		}
 	}
-	sent := p.sent.Add(b.records)
-	if sent >= p.limit/4 {
-		r.warm.give()
-	}
-	if sent >= p.limit {
-		r.full.give()
-	}
+	p.sent.Add(b.records)
 
 	var sender stream.Sender = p.client
 	if p.txn != nil {

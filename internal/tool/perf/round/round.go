@@ -34,7 +34,7 @@ type Config struct {
 	Values [][]byte
 	// Prefix begins the names of all topics, groups and transactional ids. No such topic may exist.
 	Prefix string
-	// MaxRecords ends the round early. It is at least the number of producers.
+	// MaxRecords ends the round early. It is more than the records of the backlog.
 	MaxRecords int64
 	// IsEmbedded says that the client is an engine of the round's own. Its topics and groups are left, since the caller removes it whole.
 	IsEmbedded bool
@@ -66,7 +66,10 @@ type round struct {
 	// The measured records are those that are due from the first of these times and before the second. One that is not known is never.
 	from, until atomic.Int64
 
-	warm, full signal // a producer has sent a quarter, or all, of its share of MaxRecords
+	// wanted counts the records that producers have asked to send, also those beyond MaxRecords.
+	wanted atomic.Int64
+
+	warm, full signal // a quarter, or all, of MaxRecords has been sent
 	mayRead    signal // the readers may begin
 	hurry      signal // producers give up what they still owe, and jobs take no time
 
