@@ -274,7 +274,9 @@ func TestGrowthCoversEverything(t *testing.T) {
 		}
 	}
 	addLeaves(newApp(t.Context(), nil, io.Discard, io.Discard).rootCommand())
-	readsNoDirectory := []string{"version", "monitor", "torture", "remote_list", "remote_points", "remote_rewind", "remote_verify"}
+	readsNoDirectory := []string{
+		"version", "monitor", "torture", "perf_run", "remote_list", "remote_points", "remote_rewind", "remote_verify",
+	}
 	for _, name := range readsNoDirectory {
 		delete(missing, name)
 	}
