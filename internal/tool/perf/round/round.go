@@ -141,7 +141,7 @@ func (r *round) create(ctx context.Context) error {
 	if limit := r.messageLimit(); limit > 0 {
 		config.Config = map[string]string{"max.message.bytes": strconv.Itoa(limit)}
 	}
-	return eachTopic(r.topics, func(t *topic) error {
+	err := eachTopic(r.topics, func(t *topic) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -150,6 +150,13 @@ func (r *round) create(ctx context.Context) error {
 		if err := r.client.Admin().CreateTopic(context.WithoutCancel(ctx), t.name, config); err != nil {
 			return fmt.Errorf("creating the topic %s: %w", t.name, err)
 		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// The clients come after all topics, since each new topic makes every member of a group look at its subscription.
+	return eachTopic(r.topics, func(t *topic) error {
 		if err := r.openProducers(ctx, t); err != nil {
 			return err
 		}
