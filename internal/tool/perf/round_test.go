@@ -59,6 +59,20 @@ func TestExtremeWorkloads(t *testing.T) {
 	})
 }
 
+// On a machine that is busy enough, the measurement begins after its last record was due. The backlog then no longer grows.
+func TestRoundThatFinishesNothingDoesNotLast(t *testing.T) {
+	withLab(t, func(l *lab) {
+		l.cost = 20 * time.Second
+		o := l.options("rate=100 warmup=1s duration=1s")
+		o.Progress = func(phase string, _ int64) {
+			if strings.Contains(phase, "warming up") {
+				time.Sleep(5 * time.Second)
+			}
+		}
+		kit.Eq(l, "lasts", l.run(o).Rows[0].Lasts, false)
+	})
+}
+
 func TestKeys(t *testing.T) {
 	for keys, want := range map[string]struct{ different, leastOfTop, mostOfTop int64 }{
 		"none": {1, 2000, 2000}, "even": {20, 100, 100}, "random": {20, 101, 150}, "skewed": {20, 500, 800},

@@ -42,7 +42,8 @@ func (m *measurement) run(ctx context.Context) {
 		m.until.Store(int64(m.now() + w.Duration))
 	}
 	end := time.Duration(m.until.Load())
-	m.watchUntil(ctx, "measuring", end, m.full.c, func(c counts) bool {
+	// A rate needs two counts some time apart, even if a busy machine has delayed the first until after the end.
+	m.watchUntil(ctx, "measuring", max(end, m.series[0].at+tick), m.full.c, func(c counts) bool {
 		m.note(c)
 		return false
 	})

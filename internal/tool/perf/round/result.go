@@ -126,6 +126,11 @@ func (m *measurement) lasts() bool {
 	if w.Rate*w.JobTime.Seconds() > w.AllWorkers() {
 		return false
 	}
+	// On a very busy machine, the counters are first read after the last record was due. A stall then shows no growth.
+	first, last := m.series[0], m.series[len(m.series)-1]
+	if m.finished(last) == m.finished(first) && m.backlogAt(last) > m.underWay() {
+		return false
+	}
 	series := m.series
 	if m.caughtUp != nil {
 		after := slices.IndexFunc(series, func(c counts) bool { return c.at >= m.caughtUp.at })
