@@ -133,6 +133,9 @@ func TestRoomOfFailedRecords(t *testing.T) {
 		fenced := rig.Begin(t, r.manual(stream.ProducerConfig{TransactionalID: "t"}))
 		r.manual(stream.ProducerConfig{TransactionalID: "t"})
 		kit.Is(t, errorOf(fenced.ProduceSync(r.ctx, &stream.Record{Topic: "jobs"})), stream.ErrFenced)
+		closed := r.failing()
+		r.ok(closed.Close(r.ctx))
+		kit.Is(t, errorOf(closed.ProduceSync(r.ctx, &stream.Record{Topic: "jobs"})), stream.ErrClosed)
 		r.ok(r.tryJob("a"))
 		if r.kind.IsElected() { // a call that waits keeps the queue from being deleted
 			return
