@@ -89,7 +89,7 @@ func (m *measurement) result(size float64) (Result, error) {
 	}
 	result.Signs.IsStarting = m.isStarting(sum.ack.Quantile(500))
 	if c := m.caughtUp; c != nil {
-		took := (c.at - first.at).Seconds()
+		took := max(c.at-first.at, tick).Seconds() // a small backlog may be gone before the clock has moved
 		result.CatchUp = &CatchUp{Seconds: took, Rate: float64(c.delivered) / took}
 	}
 	return result, nil
