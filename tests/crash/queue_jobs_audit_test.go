@@ -154,12 +154,16 @@ func (m *jobsModel) checkMetrics(s *stream.QueueMetrics) {
 	var counts [stream.JobFinished]int64
 	var dropped int64 // and still with a worker
 	var copying int64 // the first try of their dead-letter copy may be under way
+	var hidden int64  // dead jobs that a jump of the clock has only taken out of sight
 	for _, j := range m.all {
 		if !m.isBehindTxn(j) {
 			counts[j.shown]++
 		}
 		if j.shown == 0 && j.running {
 			dropped++
+		}
+		if j.shown == 0 && j.now.has(fateDead) {
+			hidden++
 		}
 		justDied := j.diedAt.IsZero() || time.Since(later(j.diedAt, m.openedAt)) < time.Second
 		if j.shown == stream.JobDead && m.config.DeadLetter != "" && justDied {
@@ -172,6 +176,11 @@ func (m *jobsModel) checkMetrics(s *stream.QueueMetrics) {
 	if dying := counts[stream.JobDead] - s.Dead; 0 < dying && dying <= copying {
 		counts[stream.JobDead] -= dying
 		counts[stream.JobRetrying] += dying
+	}
+	// To bound their cost, metrics take only so many hidden jobs of a partition off the count; see maxDueSpans in internal/queue/stats.
+	const surelyTakenOff = 64
+	if extra := s.Dead - counts[stream.JobDead]; 0 < extra && extra <= hidden-surelyTakenOff {
+		counts[stream.JobDead] += extra
 	}
 	if m.longTxn != nil { // the records behind it may count or not
 		counts[stream.JobReady] = max(counts[stream.JobReady], s.Ready)
