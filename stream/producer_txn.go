@@ -67,6 +67,9 @@ func (p *producer) begin(ctx context.Context) (*transaction, error) {
 	}
 	tx := &transaction{p: p, bounds: bound.Scope{IsTxn: true}, ending: make(chan struct{}, 1)}
 	tx.mu.partitions = map[*broker.Partition]struct{}{}
+	// Close may find tx as soon as it is swapped in. The lock keeps its abort from reading the id before that is set.
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
 	if !p.txn.CompareAndSwap(nil, tx) {
 		return nil, fmt.Errorf("%w: the producer's last transaction is still open", kafka.ErrInvalidTxnState)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -320,4 +321,22 @@ func TestCallbackProducesDuringCommit(t *testing.T) {
 			kit.Eq(t, "offset", rig.OffsetOf(t, eng, rig.TP("a", 0)), -1)
 		}
 	})
+}
+
+// Close may be called while another goroutine begins a transaction, which then cannot commit (F1).
+func TestCloseBesideBegin(t *testing.T) {
+	eng := streamtest.New(t)
+	for range 100 {
+		p := rig.NewProducer(t, eng, stream.ProducerConfig{TransactionalID: "x"})
+		begun := make(chan stream.Txn, 1)
+		go func() {
+			tx, _ := p.Begin(t.Context()) // it fails if Close comes first
+			begun <- tx
+		}()
+		runtime.Gosched()
+		kit.Check(t, p.Close(t.Context()))
+		if tx := <-begun; tx != nil {
+			kit.Is(t, tx.Commit(t.Context()), stream.ErrTxnDone)
+		}
+	}
 }
