@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -156,6 +157,10 @@ func (p *pool) open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
 	}
+	if err := c.checkSequence(); err != nil {
+		_ = c.db.Close()
+		return nil, fmt.Errorf("%w: %v", ErrDamaged, err)
+	}
 	options.EnsureDefaults()
 	c.tableOptions = options.MakeWriterOptions(0, c.db.TableFormat())
 	c.flusher = newAlarm(func() { _ = c.Flush() }) // an error ends the cache
@@ -164,6 +169,21 @@ func (p *pool) open(fsys vfs.FS, dir string, keep int64) (_ Cache, err error) {
 	c.compactions.Resume()
 	context.AfterFunc(c.ctx, c.Close) // until it is closed, pebble reads a damaged table again and again without a pause
 	return c, nil
+}
+
+// checkSequence returns an error if pebble would number new changes below stored ones, which would then hide them. That happens if the
+// manifest has lost all but its first record, which lists the tables but lacks the last sequence number.
+func (c *pebbleCache) checkSequence() error {
+	now := c.db.NewSnapshot() // pebble shows its next number only as that of a snapshot
+	defer now.Close()
+	next := c.db.Metrics().Snapshots.EarliestSeqNum
+	levels, err := c.db.SSTables()
+	for _, table := range slices.Concat(levels...) {
+		if table.LargestSeqNum >= next {
+			return errors.New("the manifest has lost its end")
+		}
+	}
+	return err
 }
 
 func (c *pebbleCache) options(files *pebble.FileCache, blocks *pebble.Cache) *pebble.Options {
