@@ -26,7 +26,7 @@ produce, consume and e2e, which take the command lines of Kafka's tools.
 
 If a program has the directory open, the measurement runs inside it, and competes with its work.
 With --servers it runs here, against a Runnel server or a Kafka cluster.
-Sizes count keys and values before compression. Percentiles are up to 1/64 too high.
+Sizes count keys and values before compression. Percentiles cover every record, and are up to 1/64 too high.
 
 Latency counts from the call that sends a record. A stall also keeps later records from being sent, which that hides.
 So with --throughput, each result also has the delay from when the records were due. It includes the error of
@@ -48,7 +48,7 @@ func perfProduceCommand(a *app) *cobra.Command {
 
 Values are random capital letters, or those of --payload-file. Latency runs from the call to the acknowledgement.
 Without --throughput the producer's buffer can fill, and latency then includes the time spent there.
-Up to 32 small records in a row are then timed as one, from the first call to the last acknowledgement.
+To time each record costs about as much as to send it, so perf run reaches a higher rate.
 Inside a running program, the file may have up to 130 000 values and 24 MiB.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.
 

@@ -92,9 +92,8 @@ func perfEndToEnd(ctx context.Context, b backendClient, req PerfRequest, out Out
 	var r stream.Record
 	got, m := make([]stream.Record, 1), newMeter(req, out)
 	for i := range req.Records {
-		due, at := w.await(ctx, m, i)
-		w.generate(i, &r)
-		sent, err := w.ProduceSync(ctx, &r)
+		sent := w.next(ctx, m, i, &r)
+		receipt, err := w.ProduceSync(ctx, &r)
 		if err != nil {
 			return err
 		}
@@ -104,11 +103,11 @@ func perfEndToEnd(ctx context.Context, b backendClient, req PerfRequest, out Out
 			return err
 		case n == 0:
 			return fmt.Errorf("record %d was not read within a minute", i+1)
-		case got[0].Offset != sent.Offset || !bytes.Equal(got[0].Value, r.Value):
+		case got[0].Offset != receipt.Offset || !bytes.Equal(got[0].Value, r.Value):
 			return fmt.Errorf("another record was read than was sent: %s must have no other producer", req.Topic)
 		}
-		m.addSent(burst{first: i, records: 1, bytes: len(r.Key) + len(r.Value), due: due, sent: at})
-		m.tick(at)
+		m.addSent(sent)
+		m.tick(sent.at)
 	}
 	return m.finish(m.elapsed())
 }

@@ -67,31 +67,31 @@ func (m *meter) addRead(records, bytes int) {
 	}
 }
 
-// A burst is some records in a row that are timed as one.
-type burst struct {
-	first, records int64 // first is the number of a record in the run
-	bytes          int
-	due, sent      time.Duration // of the first record, as elapsed returns them
+// A sentRecord is what the meter needs of a record.
+type sentRecord struct {
+	number  int64 // in the run, from 0
+	bytes   int
+	due, at time.Duration // when it was due and when it was sent, as elapsed returns them
 }
 
-// addSent counts a burst whose last record has just arrived.
-func (m *meter) addSent(b burst) {
+// addSent counts a record that has just arrived.
+func (m *meter) addSent(r sentRecord) {
 	now := m.elapsed()
 	tallies := []*tally{&m.total, &m.interval, &m.steady}
-	if b.first < m.req.WarmupRecords {
+	if r.number < m.req.WarmupRecords {
 		tallies = tallies[:2]
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if b.first == m.req.WarmupRecords {
-		m.steady.since = m.began.Add(b.sent)
+	if r.number == m.req.WarmupRecords {
+		m.steady.since = m.began.Add(r.at)
 	}
 	for _, t := range tallies {
-		t.records += b.records
-		t.bytes += int64(b.bytes)
-		t.latency.AddTimes(now-b.sent, b.records)
+		t.records++
+		t.bytes += int64(r.bytes)
+		t.latency.Add(now - r.at)
 		if m.req.Throughput > 0 {
-			t.fromDue.AddTimes(max(now-b.due, 0), b.records) // the end of the context ends the wait early
+			t.fromDue.Add(max(now-r.due, 0)) // the end of the context ends the wait early
 		}
 	}
 }

@@ -155,18 +155,20 @@ func checkPerfTopic(ctx context.Context, b backendClient, req PerfRequest, o Obs
 	})
 }
 
-// await waits until record i is due. It returns the due time and the present time, as meter.elapsed counts them.
-func (w *perfWriter) await(ctx context.Context, m *meter, i int64) (due, now time.Duration) {
+// next waits until record i is due, and stores the record in r.
+func (w *perfWriter) next(ctx context.Context, m *meter, i int64, r *stream.Record) sentRecord {
+	w.generate(i, r)
+	var due time.Duration
 	if w.req.Throughput > 0 {
 		due = time.Duration(float64(i) / w.req.Throughput * 1e9)
 		chans.Sleep(ctx, due-m.elapsed())
 	}
-	return due, m.elapsed()
+	return sentRecord{number: i, bytes: len(r.Key) + len(r.Value), due: due, at: m.elapsed()}
 }
 
 // generate stores record i in r. Its key is valid until the next call.
 func (w *perfWriter) generate(i int64, r *stream.Record) {
-	r.Topic = w.req.Topic
+	*r = stream.Record{Topic: w.req.Topic}
 	if payloads := w.req.Payloads; len(payloads) > 0 {
 		r.Value = payloads[rand.N(len(payloads))]
 	} else {
@@ -184,53 +186,6 @@ func (w *perfWriter) generate(i int64, r *stream.Record) {
 	r.Key = w.key
 }
 
-// Without a throughput, a burst has up to so many records and bytes. To time each record would cost as much as to send it.
-const (
-	burstRecords = 32
-	burstBytes   = 4 << 10
-)
-
-// isComplete reports whether the next record must begin another burst.
-func (w *perfWriter) isComplete(b burst) bool {
-	next := b.first + b.records
-	isAlone := w.req.Throughput > 0 || (w.req.TransactionalID != "" && w.req.TxnDuration == 0) // it has a time or a transaction of its own
-	return isAlone || b.records == burstRecords || b.bytes >= burstBytes || next == w.req.Records || next == w.req.WarmupRecords
-}
-
-// A perfSender sends the records of PerfProduce.
-type perfSender struct {
-	*perfWriter
-	meter   *meter
-	waiting *backlog
-	check   func(stream.Receipt, error) // ends the run at an error
-	record  stream.Record
-}
-
-// sendBurst sends record first and some that follow, and returns them.
-func (s *perfSender) sendBurst(ctx context.Context, to stream.Sender, first int64) burst {
-	b := burst{first: first}
-	b.due, b.sent = s.await(ctx, s.meter, first)
-	for {
-		s.generate(first+b.records, &s.record)
-		b.records++
-		b.bytes += len(s.record.Key) + len(s.record.Value)
-		if s.isComplete(b) {
-			break
-		}
-		to.Produce(ctx, &s.record, s.check)
-	}
-	size := b.bytes + int(b.records-1)*leastFraming
-	s.waiting.add(ctx, size)
-	to.Produce(ctx, &s.record, func(receipt stream.Receipt, err error) {
-		s.check(receipt, err)
-		if err == nil {
-			s.meter.addSent(b)
-			s.waiting.remove(size)
-		}
-	})
-	return b
-}
-
 func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[PerfResult]) (err error) {
 	w, err := newPerfWriter(ctx, b, req, out)
 	if err != nil {
@@ -239,19 +194,15 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 	defer func() { err = cmp.Or(err, w.Close(context.WithoutCancel(ctx))) }()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	s := &perfSender{perfWriter: w, check: func(_ stream.Receipt, err error) {
-		if err != nil {
-			fail(err)
-		}
-	}}
+	var waiting *backlog
 	if b.engine == nil {
 		noteOneBatchInFlight(ctx, b, req, out)
-		s.waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
+		waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
 	}
 	m := newMeter(req, out)
-	s.meter = m
+	var r stream.Record
 	for i := int64(0); i < req.Records; {
-		var to stream.Sender = w.Producer
+		send := w.Produce
 		end := w.Flush
 		began := m.elapsed()
 		if req.TransactionalID != "" {
@@ -259,13 +210,21 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 			if err != nil {
 				return err
 			}
-			to, end = tx, tx.Commit
+			send, end = tx.Produce, tx.Commit
 		}
-		for more := true; more && i < req.Records && ctx.Err() == nil; {
-			b := s.sendBurst(ctx, to, i)
-			i += b.records
-			m.tick(b.sent)
-			more = req.TransactionalID == "" || b.sent-began < req.TxnDuration
+		for more := true; more && i < req.Records && ctx.Err() == nil; i++ {
+			sent := w.next(ctx, m, i, &r)
+			waiting.add(ctx, sent.bytes)
+			send(ctx, &r, func(_ stream.Receipt, err error) {
+				if err != nil {
+					fail(err)
+					return
+				}
+				m.addSent(sent)
+				waiting.remove(sent.bytes)
+			})
+			m.tick(sent.at)
+			more = req.TransactionalID == "" || sent.at-began < req.TxnDuration
 		}
 		if err := end(ctx); err != nil || ctx.Err() != nil {
 			return cmp.Or(context.Cause(ctx), err)

@@ -94,3 +94,18 @@ func TestPerfProduceCanCommitEachRecord(t *testing.T) {
 		kit.Eq(t, "records and markers", kit.Must(e.Admin().EndOffsets(t.Context(), tp))(t)[tp].Offset, 80)
 	})
 }
+
+// Without a throughput too, each record has its own latency. So a call that stalls does not count for its neighbours.
+func TestPerfProduceTimesEachRecord(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		req := PerfRequest{Topic: "t", Partitions: 1, Records: 2000, RecordSize: 10, Throughput: -1}
+		var total PerfResult
+		kit.Check(t, PerfProduce.runOn(t.Context(), stallingClient{e}, req, silentPerf{}, func(r PerfResult) error {
+			total = r
+			return nil
+		}))
+		if l := total.Latency; l.P99 > 10*time.Millisecond || l.Max < 3*time.Second {
+			t.Errorf("latency %+v", l)
+		}
+	})
+}
