@@ -22,7 +22,7 @@ func noteFailedSync(file string) {
 // CacheID implements FS.CacheID. The id includes the directory's inode, since a copy of a directory that was being written may
 // have holes.
 func (d *disk) CacheID(dir string) string {
-	boot := bootID()
+	boot := d.boot()
 	if boot == "" {
 		return ""
 	}
@@ -30,7 +30,7 @@ func (d *disk) CacheID(dir string) string {
 	if unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_INO|unix.STATX_BTIME|unix.STATX_MNT_ID_UNIQUE, &st) != nil {
 		return ""
 	}
-	mount := mountID(&st)
+	mount := d.mountOf(&st)
 	var failed [32]byte
 	n, err := unix.Getxattr(dir, failedSyncAttr, failed[:])
 	if mount == "" || (err != nil && err != unix.ENODATA) {
@@ -38,6 +38,31 @@ func (d *disk) CacheID(dir string) string {
 	}
 	return fmt.Sprintf("%s %s %d.%d.%d %s",
 		boot, mount, st.Ino, st.Btime.Sec, st.Btime.Nsec, failed[:max(n, 0)])
+}
+
+// boot returns bootID. It does not remember a failure, which may be a lack of file descriptors.
+func (d *disk) boot() string {
+	if known := d.bootID.Load(); known != nil {
+		return *known
+	}
+	id := bootID()
+	if id != "" {
+		d.bootID.Store(&id)
+	}
+	return id
+}
+
+// mountOf returns mountID. It asks the system once for each mount, if the kernel gives mounts numbers that it never reuses.
+func (d *disk) mountOf(st *unix.Statx_t) string {
+	if st.Mask&unix.STATX_MNT_ID_UNIQUE == 0 {
+		return mountID(st)
+	}
+	if known, ok := d.mounts.Load(st.Mnt_id); ok {
+		return known.(string)
+	}
+	id := mountID(st)
+	d.mounts.Store(st.Mnt_id, id)
+	return id
 }
 
 // mountID returns an id that tells a mount from all others since the boot, or "" if there is none. The plain mount id is not

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,6 +21,10 @@ type disk struct {
 	maps      share // mappings that exist
 	addresses share // their bytes
 	maxMaps   int64 // how many there may be without other engines
+
+	// CacheID remembers what is slow to ask for.
+	bootID atomic.Pointer[string]
+	mounts sync.Map // the kernel's number of a mount → mountID
 }
 
 // NewDisk returns this machine's file system. For use in a testing/synctest bubble, call it inside the bubble: its
@@ -45,9 +51,7 @@ func (d *disk) Create(name string, limit int64) (File, error) {
 		return nil, spaceError(err)
 	}
 	f := d.newFile(osf, name, limit, true)
-	if f.mapWrites {
-		f.mapWriter(0)
-	}
+	f.written = mapAfter // a new file gets its mapping with the first write that can use one
 	return f, nil
 }
 

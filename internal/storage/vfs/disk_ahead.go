@@ -31,7 +31,7 @@ type aheadState struct {
 }
 
 // window returns how far ahead of the writer pages are populated.
-func (w *writePace) window() int64 { return min(max(w.bytes/8, w.before/8, minWindow), maxWindow) }
+func (w *writePace) window() int64 { return min(max(w.recent()/8, minWindow), maxWindow) }
 
 // repopulate makes the helper populate the pages ahead again, after a sync has made all pages read-only. It does so only for a
 // bulk writer: for a slow writer it would only enlarge the next sync. The writer calls it at its first write after a sync.

@@ -2,13 +2,14 @@ package vfs
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"sync"
 	"sync/atomic"
 )
 
-// mapAfter is how many bytes must be written to a re-opened file before it gets a mapping for its writer: most
+// mapAfter is how many bytes must be written to a reopened file before it gets a mapping for its writer: most
 // partitions that are opened are written to rarely or never.
 const mapAfter = 256 << 10
 
@@ -55,9 +56,12 @@ type diskFile struct {
 
 func (d *disk) newFile(osf *os.File, name string, limit int64, write bool) *diskFile {
 	f := &diskFile{fs: d, osf: osf, name: name, limit: limit, write: write}
-	mayRead, mayWrite := mayMap(osf)
-	f.noReadMap.Store(!mayRead || limit == 0)
-	f.mapWrites = mayWrite && write && limit > 0
+	var mayRead, mayWrite bool
+	if limit > 0 {
+		mayRead, mayWrite = mayMap(osf)
+	}
+	f.noReadMap.Store(!mayRead)
+	f.mapWrites = mayWrite && write
 	f.inPlace = f.mapWrites
 	return f
 }
@@ -75,10 +79,13 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.pace.synced {
 		return f.writeSynced(p, off)
 	}
-	if off < f.low || off >= f.high || end > f.high {
-		return f.pwrite(p, off)
+	if len(p) >= largeWrite && f.pace.recent() < bulkBytes {
+		return f.writeChecked(p, off)
 	}
-	if end > f.next {
+	if off < f.low || off >= f.high || end > f.high {
+		return f.writeUnmapped(p, off)
+	}
+	if end > f.next && f.pace.recent() >= minWindow { // for a slower file, a sync would write more empty pages than records
 		f.requestAhead(end)
 	}
 	n, err := f.store(p, off)
@@ -107,16 +114,31 @@ func (f *diskFile) pwrite(p []byte, off int64) (int, error) {
 	if end := off + int64(n); n > 0 && end > f.size.Load() {
 		f.size.Store(end)
 	}
-	if err != nil {
-		return n, spaceError(err)
-	}
-	if f.written += int64(n); f.mapWrites && f.written >= mapAfter {
-		f.mapLate(off + int64(n))
-	}
-	return n, nil
+	f.written += int64(n)
+	return n, spaceError(err)
 }
 
-// mapLate creates the writer's mapping for a reopened file, for the bytes from off on. It first allocates those bytes: the file
+// writeUnmapped writes bytes that the writer's mapping does not cover, and creates that mapping if it is due.
+func (f *diskFile) writeUnmapped(p []byte, off int64) (int, error) {
+	n, err := f.pwrite(p, off)
+	if err == nil && f.mapWrites && f.written >= mapAfter {
+		f.mapLate(off + int64(n))
+	}
+	return n, err
+}
+
+// writeChecked writes with pwrite where a store would be possible. If another program has truncated the file, the store would fault,
+// while pwrite would fill the gap and hide the loss. So writeChecked first looks at the size.
+func (f *diskFile) writeChecked(p []byte, off int64) (int, error) {
+	if f.high > 0 || f.mapWrites {
+		if size, err := f.osf.Seek(0, io.SeekEnd); err == nil && size < f.size.Load() {
+			return 0, &FaultError{File: f.name, Off: off}
+		}
+	}
+	return f.pwrite(p, off)
+}
+
+// mapLate creates the writer's mapping, for the bytes from off on. It first allocates those bytes: the file
 // may have holes there if a tool has copied it sparsely, and a store must never need a new block.
 func (f *diskFile) mapLate(off int64) {
 	if size := f.size.Load(); off < size {

@@ -1,9 +1,6 @@
 package vfs
 
-import (
-	"io"
-	"time"
-)
+import "time"
 
 // A store into a mapping dirties the whole folio around it, which may be 2 MiB, and the next sync writes all of that.
 // A pwrite dirties only its own blocks, but takes a system call. So a file that is synced often is written with pwrite,
@@ -21,6 +18,8 @@ const (
 	// A writer that makes several writes between rare syncs also counts as one: it may be spreading its records over many files.
 	rareSync   = 250 * time.Millisecond
 	rareWrites = 8
+	// From this size on, one system call costs less than the page faults of a store, unless the file takes bulkBytes.
+	largeWrite = 1 << 10
 
 	smallSync  = 32 << 10  // bytes up to which a sync gains more from zeros than they cost
 	zerosAfter = 8         // small syncs in a row
@@ -45,6 +44,9 @@ type writePace struct {
 func (w *writePace) bulk() bool {
 	return w.bytes >= bulkBytes || w.writes >= bulkWrites || w.overlap >= bulkOverlap
 }
+
+// recent returns the bytes that the file gets between two syncs.
+func (w *writePace) recent() int64 { return max(w.bytes, w.before) }
 
 // count notes a write of n bytes that ends at end.
 func (w *writePace) count(n, end int64, syncing bool) {
@@ -78,13 +80,11 @@ func (w *writePace) restart(syncs uint32) {
 // writeSynced writes to a file that is synced often. It uses pwrite, and fills the blocks ahead of small writes with zeros.
 func (f *diskFile) writeSynced(p []byte, off int64) (int, error) {
 	w := &f.pace
-	if w.writes == 1 && f.high > 0 {
-		// If another program has truncated the file, a store would fault. A pwrite would fill the gap and hide the loss.
-		if size, err := f.osf.Seek(0, io.SeekEnd); err == nil && size < f.size.Load() {
-			return 0, &FaultError{File: f.name, Off: off}
-		}
+	write := f.pwrite
+	if w.writes == 1 {
+		write = f.writeChecked
 	}
-	n, err := f.pwrite(p, off)
+	n, err := write(p, off)
 	if err != nil || !f.inPlace || w.small < zerosAfter || w.bytes > smallSync || off+int64(n) < w.blank {
 		return n, err
 	}

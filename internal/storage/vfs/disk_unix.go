@@ -16,7 +16,18 @@ const (
 	maxMapSize = int64(^uint(0) >> 1)
 )
 
-func openFile(name string, flag int) (*os.File, error) { return os.OpenFile(name, flag, 0o644) }
+// openFile is os.OpenFile without its five system calls that offer the file to the network poller, which takes no regular file.
+func openFile(name string, flag int) (*os.File, error) {
+	for {
+		fd, err := unix.Open(name, flag|unix.O_CLOEXEC, 0o644)
+		if err == nil {
+			return os.NewFile(uintptr(fd), name), nil
+		}
+		if err != unix.EINTR {
+			return nil, pathError("open", name, err)
+		}
+	}
+}
 
 // fileID is the number of the inode.
 func fileID(st fs.FileInfo) uint64 {
@@ -57,7 +68,7 @@ func isTooManyOpen(err error) bool { return errors.Is(err, unix.EMFILE) || error
 func isBusy(error) bool { return false }
 
 func syncDir(name string) error {
-	d, err := os.Open(name)
+	d, err := openFile(name, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
