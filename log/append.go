@@ -2,13 +2,9 @@ package log
 
 import (
 	"cmp"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math"
-	"path"
-	"strings"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -168,10 +164,8 @@ func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 
 // prepare returns the active segment with room for b. See AppendInReserve for keep.
 func (l *Log) prepare(b batch.Batch, keep int64) (*segment, error) {
-	if !l.mu.marked {
-		if err := l.markDirty(); err != nil {
-			return nil, err
-		}
+	if err := l.markDirty(); err != nil {
+		return nil, err
 	}
 	s := l.segments.Load().active
 	size := int64(len(b))
@@ -222,19 +216,6 @@ func (l *Log) full(s *segment, b batch.Batch) bool {
 	return x.offsets.Full(set.IndexBytes) || x.times.Full(set.IndexBytes)
 }
 
-// markDirty makes the log ready for the first append since it was opened.
-func (l *Log) markDirty() error {
-	if err := l.makeDir(); err != nil { // first: the dirty mark comes with the directory's cache id
-		return l.storageError(err)
-	}
-	if err := l.o.Checkpoints.MarkDirty(l.o.Epoch, l.end.Load()); err != nil {
-		return err
-	}
-	l.protectJournal()
-	l.mu.marked = true
-	return nil
-}
-
 // storageError classifies an error that left the log unchanged. Anything but a lack of space or files fails the log.
 func (l *Log) storageError(err error) error {
 	if errors.Is(err, vfs.ErrNoSpace) {
@@ -244,51 +225,6 @@ func (l *Log) storageError(err error) error {
 		return fmt.Errorf("%s: %w", l.o.TopicPartition, kafka.Storage(err)) // transient
 	}
 	return l.fail(err)
-}
-
-// makeDir durably creates the partition's directory and partition.metadata. If a crash left the directory without that
-// file, it holds no acknowledged record and is completed.
-func (l *Log) makeDir() error {
-	fsys, dir := l.o.FS, l.o.Dir
-	if err := fsys.Mkdir(dir); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	name, text := path.Join(dir, fileMetadata), metadataText(l.o.TopicID)
-	have, err := readFile(fsys, name)
-	if err != nil {
-		return err
-	}
-	used, err := HasFiles(fsys, dir)
-	if err != nil {
-		return err
-	}
-	if string(have) != text || !used { // before the first segment, the file's sync may have failed or never happened
-		if err := writeFile(fsys, name, []byte(text), true); err != nil {
-			return err
-		}
-	}
-	if err := fsys.SyncDir(dir); err != nil {
-		return err
-	}
-	return fsys.SyncDir(path.Dir(dir))
-}
-
-const (
-	metadataPrefix = "version: 0\ntopic_id: "
-	metadataID     = 22 // characters: 16 bytes in base64
-)
-
-func metadataText(id string) string { return metadataPrefix + id + "\n" }
-
-// parseMetadata returns the topic id from the text of partition.metadata, if that is valid.
-func parseMetadata(text string) (id string, ok bool) {
-	rest, ok := strings.CutPrefix(text, metadataPrefix)
-	if !ok || len(rest) < metadataID {
-		return "", false
-	}
-	id = rest[:metadataID]
-	raw, err := base64.RawURLEncoding.DecodeString(id)
-	return id, err == nil && len(raw) == 16 // decoding skips line feeds
 }
 
 // Reservation grows by doubling between these bounds: an idle partition costs little, a busy one few system calls.

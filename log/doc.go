@@ -61,8 +61,8 @@
 // # Append
 //
 //  1. The producer's sequence is checked. A duplicate gets its original offsets.
-//  2. The first append since Open creates the directory and marks the partition dirty, durably. The names of a new
-//     directory and file are synced before a record in them is acknowledged.
+//  2. The first append since Open creates the directory and marks the partition dirty, durably. The names of new
+//     files are synced before a record in them is durable (prepare.go).
 //  3. A full segment is sealed: the log cuts off its reserved space, writes its indexes, and syncs the files. The
 //     recovery point moves to its end, durably. Then the next segment is created. So only the last segment reaches past
 //     the recovery point.

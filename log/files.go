@@ -176,7 +176,8 @@ func (l *Log) closeIdle(s *segment) bool {
 	if f == nil || l.mu.closed || l.segments.Load().active != s || l.Err() != nil {
 		return false
 	}
-	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncExclusive(*f) != nil {
+	fsys := l.o.FS.(retryWhenOutOfFiles).FS // with the retry, each eviction could start another one
+	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncExclusiveOn(fsys, *f) != nil {
 		return false
 	}
 	return s.closeIdle()

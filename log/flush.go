@@ -151,6 +151,9 @@ func (l *Log) sync(g *syncGroup) error {
 	if f == nil {
 		return nil // a file is closed only once it is synced
 	}
+	if err := l.syncNames(l.o.FS); err != nil {
+		return err
+	}
 	size := s.written.Load()
 	if !sabotage.On(sabotage.NoSync) {
 		if err := l.syncFile(*f); err != nil {
@@ -260,6 +263,10 @@ func (l *Log) dueSnapshot() snapshot {
 	return snap
 }
 
+// minIndexGap is the number of new bytes from which a flush updates the index files. Recovery reads less than that in the time that it
+// takes to open them, and with thousands of partitions the updates would cost more than the appends.
+const minIndexGap = 256 << 10
+
 // saveHints shortens the next recovery: it writes index entries, and the producer snapshot if there is one. The log is
 // durable up to the snapshot.
 func (l *Log) saveHints(snap snapshot) error {
@@ -272,8 +279,11 @@ func (l *Log) saveHints(snap snapshot) error {
 	if s == nil {
 		return nil
 	}
-	if err := s.writeIndexes(l.o.FS, false); err != nil {
-		return l.storageError(err)
+	if snap.state != nil || s.written.Load()-s.savedAt >= minIndexGap {
+		if err := s.writeIndexes(l.o.FS, false); err != nil {
+			return l.storageError(err)
+		}
+		s.savedAt = s.written.Load()
 	}
 	if snap.state == nil || snap.end <= s.base { // roll has written this one or a newer one
 		return nil

@@ -128,7 +128,7 @@ func (l *Log) findSyncGroup(upto int64) (group *journal.SyncGroup, worthCopying 
 // unstagedRange returns the range of bytes of s that are neither synced nor staged. ok is false if the range is unknown, or too large for
 // the journal. staging.mu is held.
 func (l *Log) unstagedRange(s *segment) (from, to int64, ok bool) {
-	if s == nil {
+	if s == nil || l.unsyncedNames.Load() { // the journal cannot be written back into a segment that has lost its name
 		return 0, 0, false
 	}
 	from = s.syncedSize.Load()

@@ -78,6 +78,8 @@ type Options struct {
 	Skips         []Range            // ranges in which readers skip damage
 	Sketch        []byte             // what Log.Sketch has returned last; may be nil
 	ReadOnly      bool               // nothing is written; see Refresh
+	// DefersNames moves three syncs from the first append in a new directory to the first sync of its records.
+	DefersNames bool
 	// TrustedEnd, if set, is the highest possible log end: recovery cuts the rest, valid or not. It comes from
 	// Log.TrustedEnd of the log that failed in this process.
 	TrustedEnd *int64
@@ -200,6 +202,9 @@ type Log struct {
 	// syncFailed is set by any failed sync, even if the log had failed before.
 	syncFailed atomic.Bool
 	closing    atomic.Bool // closing or closed: no work starts, and readers write no index files
+	marked     atomic.Bool // the dirty mark is set and the directory exists; set under mu
+	// unsyncedNames is set while partition.metadata and the name of the first segment may not be durable.
+	unsyncedNames atomic.Bool
 
 	// recoveryPoint mirrors the value in Checkpoints; its lock is taken after mu.
 	recoveryPoint struct {
@@ -211,7 +216,6 @@ type Log struct {
 	mu struct {
 		sync.Mutex
 		closed    bool
-		marked    bool // dirty mark is set and the directory exists
 		producers producers
 		open      openTxns
 		opened    int64     // log end offset when the log was opened
@@ -323,7 +327,13 @@ func (l *Log) corrupt(s *segment, from, to, pos int64, reason error) *kafka.Corr
 // Close flushes, seals the indexes and producer state and closes the files; the log must not be used afterwards. When
 // it returns nil the log needs no recovery: everything up to the returned offset is durable, and the caller may record
 // that. Cursors must be closed before.
-func (l *Log) Close() (end int64, err error) {
+func (l *Log) Close() (end int64, err error) { return l.close(true) }
+
+// CloseQuickly is Close, but syncs only records that are not synced yet, and no hints. After a power cut, the next Open may have to rebuild
+// the hints of the last segment, as it does after a crash.
+func (l *Log) CloseQuickly() (end int64, err error) { return l.close(false) }
+
+func (l *Log) close(syncHints bool) (end int64, err error) {
 	defer l.flush.stop()
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
@@ -336,16 +346,16 @@ func (l *Log) Close() (end int64, err error) {
 	l.closing.Store(true)
 	r := l.segments.Load()
 	// An unclean shutdown seals nothing, so a recovered log needs this too.
-	if err = l.Err(); err == nil && r.active != nil && !l.o.ReadOnly && (l.mu.marked || l.o.Dirty) {
-		err = l.closeActive(r.active)
+	if err = l.Err(); err == nil && r.active != nil && !l.o.ReadOnly && (l.marked.Load() || l.o.Dirty) {
+		err = l.closeActive(r.active, syncHints)
 	}
 	r.each((*segment).drop)
 	return l.EndOffset(), err
 }
 
 // closeActive leaves the active segment on disk like a sealed one, so that the next Open reads little.
-func (l *Log) closeActive(s *segment) error {
-	if err := l.seal(s); err != nil {
+func (l *Log) closeActive(s *segment, syncHints bool) error {
+	if err := l.seal(s, syncHints); err != nil || !syncHints {
 		return err
 	}
 	if err := l.o.FS.SyncDir(l.o.Dir); err != nil {

@@ -230,6 +230,9 @@ func (l *Log) load(c contents) error {
 		}
 		break
 	}
+	if l.o.Dirty && rp == 0 {
+		l.resumeNames()
+	}
 	if l.o.Dirty {
 		// Records after the recovery point may be in the page cache only. Syncing them may take a gigabyte of writes, so
 		// they wait for the next sync like new ones. Sealed segments were synced before the next one was created.

@@ -262,10 +262,8 @@ func isPlausible(t, now int64) bool { return t >= 0 && t <= now+farFuture.Millis
 
 // rollNow begins a new segment though the active one has room.
 func (l *Log) rollNow(s *segment) error {
-	if !l.mu.marked {
-		if err := l.markDirty(); err != nil {
-			return err
-		}
+	if err := l.markDirty(); err != nil {
+		return err
 	}
 	_, err := l.roll(s, 0)
 	return err

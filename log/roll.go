@@ -15,7 +15,7 @@ import (
 func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	end := l.end.Load()
 	if old != nil {
-		if err := l.seal(old); err != nil {
+		if err := l.seal(old, true); err != nil {
 			return nil, err
 		}
 		if err := l.sealTxns(old); err != nil {
@@ -34,7 +34,7 @@ func (l *Log) roll(old *segment, size int64) (*segment, error) {
 	s.syncedSize.Store(0)
 	l.o.Files.opened(s, l)
 	s.indexes.Store(newIndexes(end))
-	if !sabotage.On(sabotage.NoDirSync) {
+	if !l.unsyncedNames.Load() && !sabotage.On(sabotage.NoDirSync) {
 		if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
 			s.unref()
 			return nil, l.fail(err)
@@ -77,8 +77,9 @@ func (l *Log) SealedBytes(below int64) (bytes int64) {
 	return bytes
 }
 
-// seal trims a segment to its end, writes its indexes and the producer state at that end, and syncs all of them.
-func (l *Log) seal(s *segment) error {
+// seal trims a segment to its end, writes its indexes and the producer state at that end. It syncs the segment, and with
+// syncHints the others too.
+func (l *Log) seal(s *segment, syncHints bool) error {
 	end := s.written.Load()
 	if s.sealedAt == end {
 		return nil // an earlier roll got this far
@@ -92,28 +93,30 @@ func (l *Log) seal(s *segment) error {
 			return l.storageError(err)
 		}
 	}
-	// The data first: the indexes are hints about it.
-	if err := l.syncExclusive(f); err != nil {
-		return err
+	// The data first: the indexes are hints about it. If only the trim is new, a power cut can bring back no more than zeros.
+	if syncHints || l.synced.Load() < l.end.Load() || l.unsyncedNames.Load() {
+		if err := l.syncExclusive(f); err != nil {
+			return err
+		}
 	}
 	s.sealTimeIndex()
-	if err := s.writeIndexes(l.o.FS, true); err != nil {
+	if err := s.writeIndexes(l.o.FS, syncHints); err != nil {
 		return l.storageError(err)
 	}
-	if err := l.sealProducers(s); err != nil {
+	if err := l.sealProducers(s, syncHints); err != nil {
 		return l.storageError(err)
 	}
 	s.sealedAt = end
 	return nil
 }
 
-// sealProducers writes the producer snapshot at the end of s, and syncs it. If s is empty, the existing snapshot at its base is kept: a
+// sealProducers writes the producer snapshot at the end of s. If s is empty, the existing snapshot at its base is kept: a
 // crash during a rewrite would lose that snapshot, and a replay of older segments would miss the batches that compaction has removed.
-func (l *Log) sealProducers(s *segment) error {
+func (l *Log) sealProducers(s *segment, sync bool) error {
 	if s.written.Load() == 0 && l.mu.lastSnapshot == s.base && s.base > 0 {
 		return nil
 	}
-	if err := l.writeSnapshot(l.takeSnapshot(s, l.mu.closed), true); err != nil {
+	if err := l.writeSnapshot(l.takeSnapshot(s, l.mu.closed), sync); err != nil {
 		return err
 	}
 	_ = l.dropSnapshot(s) // a failure only costs space
@@ -142,10 +145,16 @@ func (s *segment) sealTimeIndex() {
 
 // syncExclusive syncs the active segment, never at the same time as a group commit. Of two concurrent syncs the kernel
 // reports an error to only one, and a sync after a failed one proves nothing. mu is held.
-func (l *Log) syncExclusive(f vfs.File) error {
+func (l *Log) syncExclusive(f vfs.File) error { return l.syncExclusiveOn(l.o.FS, f) }
+
+// syncExclusiveOn is syncExclusive with the file system on which syncNames opens its files.
+func (l *Log) syncExclusiveOn(fsys vfs.FS, f vfs.File) error {
 	l.flush.running <- struct{}{}
 	defer func() { <-l.flush.running }()
 	if err := l.Err(); err != nil {
+		return err
+	}
+	if err := l.syncNames(fsys); err != nil {
 		return err
 	}
 	if err := l.syncFile(f); err != nil {

@@ -56,6 +56,7 @@ type segment struct {
 
 	// Only the writer touches these.
 	reserved  int64 // bytes reserved in the file
+	savedAt   int64 // the size when a flush last updated the index files
 	sealedAt  int64 // size at which it was last sealed, -1: never
 	unindexed int64 // bytes since the last index entry
 	firstTime int64 // max timestamp of the first batch, for the segment's age

@@ -305,6 +305,8 @@ step_crash() {
   seed=$((1 + 16#$(git rev-parse HEAD 2>/dev/null | cut -c 1-8 | grep . || echo 0)))
   echo "the seeds from $seed on"
   in_tests -count=1 ./crash -run '^Test(Programs|Processors|EventTime|Shards)AsAModel$' -scale 2 -seed "$seed"
+  # An engine with many partitions creates them in another order. Two tests expect the usual one.
+  RUNNEL_MANY_LOGS=1 in_tests -count=1 ./crash -skip '^Test(Traces|JournalDamage)$'
   # Segments are taken away under their readers, and what was mapped faults when it is touched.
   in_tests -count=1 -tags sabotage ./crash -run Readers -long
 }

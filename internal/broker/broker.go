@@ -79,16 +79,17 @@ type Broker struct {
 	// restored describes the last restore. It does not change after Open.
 	restored meta.Restored
 	// epochMu is held to raise the epoch, in meta and here.
-	epochMu   sync.Mutex
-	endsEpoch atomic.Bool // see EndEpochAtClose
-	repair    storeRepair
-	clock     clock
-	syncs     chan struct{}
-	files     *log.FileBudget
-	fileShare *vfs.FileShare
-	logEvents log.Events
-	flusher   flusher
-	cleaner   cleaner
+	epochMu    sync.Mutex
+	openedLogs atomic.Int64 // since Open
+	endsEpoch  atomic.Bool  // see EndEpochAtClose
+	repair     storeRepair
+	clock      clock
+	syncs      chan struct{}
+	files      *log.FileBudget
+	fileShare  *vfs.FileShare
+	logEvents  log.Events
+	flusher    flusher
+	cleaner    cleaner
 
 	// stamp is Options.stamp from before the metadata was copied. Only a read-only broker has it.
 	stamp string
@@ -295,6 +296,10 @@ func (b *Broker) Close() error {
 	return errors.Join(errs...)
 }
 
+// MaxLogsToSyncHints is the number of written logs up to which Close syncs their index files and snapshots. With thousands of logs, those
+// syncs would take longer than a container has to stop.
+const MaxLogsToSyncHints = 256
+
 // closeLogs seals the open logs, and records the shutdown.
 func (b *Broker) closeLogs() error {
 	clean := map[meta.PartitionID]int64{}
@@ -305,8 +310,14 @@ func (b *Broker) closeLogs() error {
 	for _, t := range b.Catalog.sortedTopics() {
 		ps = append(ps, t.loadedPartitions()...)
 	}
-	forEachParallel(ps, func(p *Partition) {
-		end, dirty, err := p.close()
+	written := 0
+	for _, p := range ps {
+		if p.appended.Load() {
+			written++
+		}
+	}
+	forEachParallel(ps, ManyLogsAtOnce, func(p *Partition) {
+		end, dirty, err := p.close(written > MaxLogsToSyncHints)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -329,8 +340,8 @@ func (b *Broker) closeLogs() error {
 	return errors.Join(append(errs, b.meta.MarkClean(clean, all))...)
 }
 
-// forEachParallel calls fn for every element, up to maxSyncs at a time.
-func forEachParallel[E any](elements []E, fn func(E)) {
+// forEachParallel calls fn for every element, up to atOnce at a time.
+func forEachParallel[E any](elements []E, atOnce int, fn func(E)) {
 	var next atomic.Int64
 	work := func() {
 		for i := next.Add(1) - 1; i < int64(len(elements)); i = next.Add(1) - 1 {
@@ -338,7 +349,7 @@ func forEachParallel[E any](elements []E, fn func(E)) {
 		}
 	}
 	var helpers sync.WaitGroup
-	for range min(len(elements), maxSyncs) - 1 {
+	for range min(len(elements), atOnce) - 1 {
 		helpers.Go(work)
 	}
 	work()
@@ -382,7 +393,7 @@ func (b *Broker) recoverPartitions() error {
 			partitions = append(partitions, p)
 		}
 	}
-	forEachParallel(partitions, func(p *Partition) {
+	forEachParallel(partitions, maxSyncs, func(p *Partition) {
 		if _, err := p.ensureOpen(); err != nil {
 			b.o.Logger.Error("cannot open partition", "partition", p.tp, "error", err)
 		}

@@ -199,7 +199,7 @@ func (f *flusher) postponeJournalled(queue []*Partition) (others []*Partition) {
 // flushAll flushes partitions.
 func (f *flusher) flushAll(queue []*Partition) {
 	var moved atomic.Bool // some recovery point has moved
-	forEachParallel(queue, func(p *Partition) {
+	forEachParallel(queue, maxSyncs, func(p *Partition) {
 		// Appends from here on queue the partition again.
 		p.sustained.Store(p.unsynced.Swap(0) >= f.b.o.SyncBytes)
 		p.queued.Store(false)

@@ -113,7 +113,7 @@ func (b *Broker) finishReplay() error {
 		return nil
 	}
 	var failure atomic.Pointer[error]
-	forEachParallel(left.Targets(), func(t journal.Target) {
+	forEachParallel(left.Targets(), maxSyncs, func(t journal.Target) {
 		if p := b.journalledPartition(t); p != nil {
 			if err := p.finishReplay(left.Replay, t, left.outcomes[t]); err != nil {
 				failure.Store(&err)

@@ -249,6 +249,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		Gate:           &b.Backups.gate,
 		Rewritten:      b.Remote.rewritten(),
 		Pace:           b.o.pace,
+		DefersNames:    b.openedLogs.Add(1) > FewLogs,
 	}
 	o.ReadOnly = b.o.ReadOnly
 	if b.lockedByOther || p.t.isFound {
@@ -402,8 +403,8 @@ func (p *Partition) OffsetForTime(t int64) (log.TimeOffset, bool, error) {
 	return found, ok, f.ReadError(err)
 }
 
-// close closes the log cleanly. dirty reports whether its end must be recorded in meta.
-func (p *Partition) close() (end int64, dirty bool, err error) {
+// close closes the log cleanly. dirty reports whether its end must be recorded in meta. See log.Log.CloseQuickly for quickly.
+func (p *Partition) close(quickly bool) (end int64, dirty bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.closed = true
@@ -412,7 +413,11 @@ func (p *Partition) close() (end int64, dirty bool, err error) {
 		return 0, false, nil
 	}
 	states := p.named.snapshot(f)
-	end, err = f.l.Close()
+	if quickly {
+		end, err = f.l.CloseQuickly()
+	} else {
+		end, err = f.l.Close()
+	}
 	p.watchers.wake()
 	if err == nil {
 		p.freeUnwritten()

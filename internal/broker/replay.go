@@ -65,7 +65,7 @@ type outcome struct {
 func (r *Replay) WriteBack() map[journal.Target]outcome {
 	var mu sync.Mutex
 	outcomes := map[journal.Target]outcome{}
-	forEachParallel(r.Targets(), func(t journal.Target) {
+	forEachParallel(r.Targets(), maxSyncs, func(t journal.Target) {
 		result := outcome{unsynced: r.isWholeSegment(t)}
 		if !result.unsynced {
 			result.err = r.writeBack(t, "")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -38,7 +39,7 @@ func (s *shape) of(i int, fs vfs.FS, st *store, m marks) log.Options {
 		Dirty: m.Dirty, RecoveryPoint: m.RecoveryPoint, Epoch: m.Epoch, LogStart: m.LogStart, Cleaned: m.Cleaned,
 		TxnIndexes: m.Txns,
 		Settings:   log.Settings{SegmentBytes: s.SegmentBytes, IndexBytes: s.IndexBytes, IndexInterval: s.IndexInterval},
-		MinFree:    1,
+		MinFree:    1, DefersNames: broker.FewLogs == 0,
 	}
 }
 

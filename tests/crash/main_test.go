@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -42,7 +43,13 @@ const (
 	bankChildEnv = "RUNNEL_BANK_CHILD"
 )
 
+// manyLogsEnv, if set, makes all engines behave as those with many partitions do. Children inherit it.
+const manyLogsEnv = "RUNNEL_MANY_LOGS"
+
 func TestMain(m *testing.M) {
+	if os.Getenv(manyLogsEnv) != "" {
+		broker.FewLogs = 0
+	}
 	vfs.SkipSyncs(kit.ShortForm())
 	if env := os.Getenv(killChildEnv); env != "" {
 		runAsChild(env, KillWorkload)

@@ -242,6 +242,8 @@ func (p *partition) checkOwner() (err error) {
 	case id != p.topic.ID.String() && (confirmed || unwritten):
 		p.files = nil
 		p.addDamage(p.dir, 0, "the directory belongs to another topic", actionSetAside)
+	case p.trusted && p.Dirty && p.durable == 0 && broker.LooksTorn(text): // it is synced with the first records
+		p.findings = append(p.findings, Finding{File: name, Problem: "incomplete, as a crash can leave it", Action: "write it again"})
 	default:
 		p.addDamage(name, 0, "missing or damaged", "write it again")
 	}

@@ -1,0 +1,28 @@
+package broker
+
+// FewLogs is the number of logs up to which a first append does all its steps at once, on the caller's goroutine. It is a variable so that
+// tests can lower it.
+var FewLogs int64 = 32
+
+// ManyLogsAtOnce is how many logs are prepared or closed at once. That work consists of syncs of tiny files, which mostly wait for the
+// disk, and which the kernel can combine.
+const ManyLogsAtOnce = 16
+
+// IsPrepared reports whether the partition can take a batch without first opening its log, creating files and waiting for syncs.
+func (p *Partition) IsPrepared() bool {
+	f := p.handle.Load()
+	return f != nil && f.l.Prepared()
+}
+
+// Prepare makes partitions ready for their first append, many at once, so that they share the disk's waits. It does nothing while the
+// broker has few logs. It returns no error, since the append repeats what has failed here, or finds the partition offline.
+func (b *Broker) Prepare(partitions []*Partition) {
+	if b.openedLogs.Load()+int64(len(partitions)) <= FewLogs {
+		return
+	}
+	forEachParallel(partitions, ManyLogsAtOnce, func(p *Partition) {
+		if f, err := p.Log(); err == nil {
+			_ = f.l.Prepare()
+		}
+	})
+}
