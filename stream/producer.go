@@ -55,11 +55,13 @@ type producer struct {
 	rejected       atomic.Int64                  // failed records that no partitionStats has counted
 
 	pool        bufferPool
-	buffers     sync.Pool    // *[]byte of BatchSize
-	large       sync.Pool    // *[]byte above BatchSize, each for a batch of one record
-	batches     sync.Pool    // *producerBatch
-	compressors sync.Pool    // *compressor
-	senders     workerPool   // append the batches that callers do not
+	buffers     sync.Pool  // *[]byte of BatchSize
+	large       sync.Pool  // *[]byte above BatchSize, each for a batch of one record
+	batches     sync.Pool  // *producerBatch
+	compressors sync.Pool  // *compressor
+	senders     workerPool // append the batches that callers do not
+	preparers   workerPool // senders for partitions that are not prepared; see producer_many.go
+	many        manyPartitions
 	ackers      workerPool   // wait for syncs
 	acking      atomic.Int32 // partitions that wait for a sync; see accumulator.acking
 	unsynced    atomic.Int64 // bytes of the batches in flight
@@ -104,6 +106,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 		return &compressor{c: batch.NewCompressor(batch.Codec(c.Compression), c.CompressionLevel)}
 	}
 	p.senders.work, p.senders.maxWorkers = p.sendLingered, maxSenders
+	p.preparers.work, p.preparers.maxWorkers = p.sendLingered, broker.ManyLogsAtOnce
 	p.ackers.work, p.ackers.maxWorkers = p.awaitSync, ackers
 	p.callbacks.p = p
 	p.callbacks.timer.Init(p.callbacks.startNow)
@@ -219,6 +222,10 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 		}
 	}
 	a.due = a.open != nil
+	if p.needsPreparer(pp) {
+		p.handOver(pp)
+		return
+	}
 	p.drain(pp, senderBatches)
 }
 
@@ -255,6 +262,7 @@ func (p *producer) shutDown(ctx context.Context) error {
 		p.eachPartition(p.failAll)
 	}
 	p.eachPartition(p.stopPartition)
+	p.preparers.wait()
 	p.senders.wait()
 	p.ackers.wait()
 	if p.named == nil && p.c.TransactionalID == "" { // no later producer gets this id

@@ -35,6 +35,7 @@ type producerBatch struct {
 	maxBytes   int     // size at which it is full
 	maxRecords int     // record count at which it is full
 	maxPlain   int     // maxRecords, or 0 if putFast must not add records
+	small      bool    // buf is smaller than BatchSize; see growBatch
 	bulk       bool    // one of a series of large, full batches
 	// Most records need only a callback and share the batch's clock and acks. While all do, they are stored in plain and
 	// entries is empty. With entries alone, bulk producing is an eighth slower.

@@ -176,6 +176,10 @@ const surplusShare = 16
 // for clearing it, and would keep the garbage collector running. So a large record reuses the buffer of an earlier large record,
 // if the buffer is big enough and the batch can acquire buffer memory for the surplus.
 func (p *producer) takeBuffer(b *producerBatch) {
+	if b.small = b.memory < int64(p.c.BatchSize); b.small {
+		b.buf = p.many.takeSmallBuffer(int(b.memory))
+		return
+	}
 	if b.memory == int64(p.c.BatchSize) {
 		b.buf = p.buffers.Get().(*[]byte)
 		return
@@ -194,9 +198,12 @@ func (p *producer) takeBuffer(b *producerBatch) {
 
 // returnBuffer keeps the buffer of a batch that will not be appended again.
 func (p *producer) returnBuffer(b *producerBatch) {
-	if cap(*b.buf) == p.c.BatchSize {
+	switch {
+	case b.small:
+		p.many.smallBuffers.Put(b.buf)
+	case cap(*b.buf) == p.c.BatchSize:
 		p.buffers.Put(b.buf)
-	} else {
+	default:
 		p.large.Put(b.buf)
 	}
 	b.buf = nil

@@ -56,6 +56,7 @@ type accumulator struct {
 	backingOff   bool           // waiting for the retry timer
 	acking       bool           // an acker is responsible for the batches in flight
 	senderQueued bool           // the partition is in the senders' queue
+	listed       bool           // the partition is in manyPartitions.withOpenBatch
 	filled       bool           // a batch has filled up since it was queued there
 	busy         bool           // linger is armed for busyDelay
 	accepted     int64          // a named producer's highest sequence, appended or buffered
@@ -165,6 +166,8 @@ func (p *producer) putAndDrain(
 	}
 	switch a := pp.mu.acc; {
 	case a.closed.len() == 0:
+	case p.needsPreparer(pp):
+		p.handOver(pp)
 	case p.c.Compression == CompressionNone:
 		p.drain(pp, inlineBatches)
 	case !a.draining: // compressing takes longer than filling the next batch, so a sender does it in parallel
@@ -182,12 +185,12 @@ func (p *producer) put(
 	a := p.accumulatorFor(pp)
 	headers, size, err := p.admit(ctx, pp, r, &e)
 	b := a.open
-	if err == nil && b != nil && b.b.Count() > 0 && b.b.Len()+size > b.maxBytes {
+	if err == nil && b != nil && b.b.Count() > 0 && b.b.Len()+size > b.maxBytes && !p.growBatch(b, size) {
 		a.closeFull()
 		b = nil
 	}
 	if err == nil && b == nil {
-		want := int64(max(p.c.BatchSize, batch.HeaderSize+size))
+		want := int64(p.firstBufferSize(batch.HeaderSize + size))
 		switch {
 		case want > p.pool.total:
 			err = fmt.Errorf("%w: %d bytes, ProducerConfig.BufferMemory is %d", kafka.ErrRecordTooLarge, want, p.pool.total)
@@ -226,7 +229,7 @@ func (p *producer) put(
 	if a.backingOff || p.c.Linger > 0 {
 		p.watchBatch(pp, b)
 	}
-	if b.b.Len() >= b.maxBytes || b.count() >= b.maxRecords {
+	if (b.b.Len() >= b.maxBytes && !b.small) || b.count() >= b.maxRecords {
 		a.closeFull()
 	}
 	return 0, nil
@@ -338,10 +341,14 @@ func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 	b.clock = p.e.b.NowMillis()
 	b.opened = time.Now()
 	b.maxBytes, b.maxRecords = p.batchLimit(pp), max(1, p.c.BatchSize/minRecordBytes)
+	if b.small {
+		b.maxBytes = min(b.maxBytes, int(held))
+	}
 	if p.named == nil {
 		b.maxPlain = b.maxRecords
 	}
 	pp.mu.acc.open = b
+	p.noteOpenBatch(pp)
 	return b
 }
 
@@ -404,23 +411,16 @@ func (p *producer) sendLingered(pp *partitionProducer) {
 	p.drain(pp, senderBatches)
 }
 
-// flushForMemory sends all open batches, because a caller needs their memory, or waits at a bound.
-func (p *producer) flushForMemory() {
-	p.callbacks.startNow()
-	p.eachPartition(func(pp *partitionProducer) {
-		pp.mu.Lock()
-		defer pp.mu.Unlock()
-		if a := pp.mu.acc; a != nil && a.open != nil {
-			a.due = true
-			p.wakeSender(pp)
-		}
-	})
-}
-
 // wakeSender queues the partition for a sender. pp.mu is held.
 func (p *producer) wakeSender(pp *partitionProducer) {
-	if a := pp.mu.acc; !a.senderQueued {
-		a.senderQueued, a.filled = true, false
+	a := pp.mu.acc
+	if a.senderQueued {
+		return
+	}
+	a.senderQueued, a.filled = true, false
+	if p.needsPreparer(pp) {
+		p.preparers.enqueue(pp)
+	} else {
 		p.senders.enqueue(pp)
 	}
 }

@@ -178,6 +178,7 @@ func (p *producer) usePartition(topic *topicProducer, n int32) *partitionProduce
 	slot := &(*topic.partitions.Load())[n]
 	if slot.Load() == nil {
 		slot.Store(&partitionProducer{p: topic.t.Partition(n)})
+		p.many.used.Add(1)
 	}
 	return slot.Load()
 }
@@ -185,6 +186,7 @@ func (p *producer) usePartition(topic *topicProducer, n int32) *partitionProduce
 // retireTopic fails the buffered batches of a deleted topic. The topic stays in p.retired until its other batches have
 // been acknowledged. topicsMu is held.
 func (p *producer) retireTopic(topic *topicProducer) {
+	p.many.forgetTopic(topic)
 	for pp := range topic.partitions.Load().used {
 		pp.mu.Lock()
 		if pp.mu.acc != nil {

@@ -42,6 +42,9 @@ func (b *Builder) Reset(buf []byte) {
 	b.baseTimestamp, b.maxTimestamp = kafka.NoTimestamp, kafka.NoTimestamp
 }
 
+// MoveTo continues the batch in buf, whose contents are overwritten. The builder no longer uses its former buffer.
+func (b *Builder) MoveTo(buf []byte) { b.buf = append(buf[:0], b.buf...) }
+
 // Count returns the number of records.
 func (b *Builder) Count() int { return int(b.count) }
 

@@ -1,0 +1,164 @@
+package producer_test
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/rig"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// withManyPartitions runs fn with a producer that has used a topic of 40 partitions, and with a new topic "a".
+func withManyPartitions(
+	t *testing.T, partitions int, config stream.ProducerConfig, fn func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, p stream.Producer),
+) {
+	slow := func(o *stream.Options) { o.FS = slowMkdir{o.FS} }
+	rig.InBubble(t, slow, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *rig.States) {
+		rig.Create(t, eng, "used", 40)
+		rig.Create(t, eng, "a", partitions)
+		config.Partitioner = stream.ManualPartitioner()
+		config.Acks = stream.AcksWritten
+		p := rig.NewProducer(t, eng, config)
+		kit.Must(p.ProduceAll(t.Context(), oneForEach("used", 40), nil))(t)
+		fn(t, sim, eng, p)
+	})
+}
+
+func oneForEach(topic string, partitions int) []stream.Record {
+	rs := make([]stream.Record, partitions)
+	for i := range rs {
+		rs[i] = stream.Record{Topic: topic, Partition: int32(i), Value: []byte(strconv.Itoa(i))}
+	}
+	return rs
+}
+
+// slowMkdir is a disk on which each new directory of the topic "a" takes a second.
+type slowMkdir struct{ vfs.FS }
+
+func (d slowMkdir) Mkdir(name string) error {
+	if strings.Contains(name, "/a-") {
+		time.Sleep(time.Second)
+	}
+	return d.FS.Mkdir(name)
+}
+
+func TestFirstAppendsRunSideBySide(t *testing.T) {
+	for name, produce := range map[string]func(*testing.T, stream.Producer, []stream.Record){
+		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) {
+			kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+		},
+		"full batches": func(t *testing.T, p stream.Producer, rs []stream.Record) {
+			for _, r := range rs {
+				r.Value = make([]byte, 20_000)
+				p.Produce(t.Context(), &r, nil)
+			}
+			kit.Check(t, p.Flush(t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withManyPartitions(t, 64, stream.ProducerConfig{Linger: time.Minute}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+				rig.WantDuration(t, "64 new partitions", 4*time.Second, func() { produce(t, p, oneForEach("a", 64)) })
+				kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
+			})
+		})
+	}
+}
+
+// The records that wait for a first append are cancelled by their contexts, and hold up no other partition.
+func TestRecordsBehindFirstAppends(t *testing.T) {
+	withManyPartitions(t, 64, stream.ProducerConfig{}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var failed atomic.Int64
+		for _, r := range oneForEach("a", 64) {
+			r.Value = make([]byte, 20_000)
+			p.Produce(ctx, &r, func(_ stream.Receipt, err error) {
+				if err != nil {
+					failed.Add(1)
+				}
+			})
+		}
+		rig.WantDuration(t, "a prepared partition", 0, func() {
+			done := make(chan error)
+			p.Produce(t.Context(), &stream.Record{Topic: "used"}, func(_ stream.Receipt, err error) { done <- err })
+			kit.Check(t, <-done)
+		})
+		synctest.Wait()
+		cancel()
+		synctest.Wait()
+		kit.Eq(t, "cancelled", failed.Load(), 48)
+		kit.Check(t, p.Close(t.Context()))
+		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 16)
+	})
+}
+
+func TestFailedFirstAppendFailsOnlyItsPartition(t *testing.T) {
+	withManyPartitions(t, 8, stream.ProducerConfig{}, func(t *testing.T, sim *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		sim.Inject(vfs.Failing(vfs.OpMkdir, "a-3", vfs.ErrNoSpace))
+		results, _ := p.ProduceAll(t.Context(), oneForEach("a", 8), nil)
+		for i, r := range results {
+			kit.Eq(t, "failed", r.Err != nil, i == 3)
+		}
+		kit.Is(t, results[3].Err, stream.ErrDiskFull)
+		sim.Inject(nil)
+		kit.Must(p.ProduceAll(t.Context(), oneForEach("a", 8), nil))(t)
+	})
+}
+
+// The memory has room for 64 batches of BatchSize.
+var tightMemory = stream.ProducerConfig{BufferMemory: 1 << 20, Linger: time.Minute}
+
+func TestEachOfManyPartitionsCanHaveABatch(t *testing.T) {
+	withManyPartitions(t, 200, tightMemory, func(t *testing.T, _ *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		kit.Must(p.ProduceAll(t.Context(), oneForEach("a", 200), nil))(t)
+		before := p.Metrics()
+		for range 10 {
+			for _, r := range oneForEach("a", 200) {
+				p.Produce(t.Context(), &r, nil)
+			}
+		}
+		kit.Check(t, p.Flush(t.Context()))
+		after := p.Metrics()
+		kit.Eq(t, "batches, waits and memory", []int64{after.Batches - before.Batches, after.Waits - before.Waits, after.BufferBytes},
+			[]int64{200, 0, 0})
+	})
+}
+
+func TestSmallBatchGrowsToBatchSize(t *testing.T) {
+	withManyPartitions(t, 200, tightMemory, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+		kit.Must(p.ProduceAll(t.Context(), oneForEach("a", 200), nil))(t)
+		before := p.Metrics().Batches
+		want := []string{"0"}
+		for i := range 1000 { // they fill 6.7 batches
+			want = append(want, strings.Repeat("x", 97)+strconv.Itoa(i))
+			p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte(want[i+1])}, nil)
+		}
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "batches and memory", []int64{p.Metrics().Batches - before, p.Metrics().BufferBytes}, []int64{7, 0})
+		kit.Eq(t, "values", rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0))), want)
+	})
+}
+
+// Batches that have grown use up the memory. The others are then sent as they are. (F14)
+func TestSmallBatchesWithoutMemoryToGrow(t *testing.T) {
+	withManyPartitions(t, 200, tightMemory, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+		for range 100 {
+			for _, r := range oneForEach("a", 200) {
+				r.Value = make([]byte, 100)
+				p.Produce(t.Context(), &r, nil)
+				if used := p.Metrics().BufferBytes; used > tightMemory.BufferMemory {
+					t.Fatalf("%d bytes are in use", used)
+				}
+			}
+		}
+		kit.Check(t, p.Flush(t.Context()))
+		kit.Eq(t, "memory", p.Metrics().BufferBytes, 0)
+		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 200)...)), 20_000)
+	})
+}
