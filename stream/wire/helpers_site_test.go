@@ -27,6 +27,8 @@ type site struct {
 	eng    *stream.Engine
 	server atomic.Pointer[Server]
 	raw    *rawClient
+
+	wrapDisk func(vfs.FS) vfs.FS // may be nil
 }
 
 const sitePartitions = 4
@@ -43,7 +45,11 @@ func onSite(t *testing.T, fn func(t *testing.T, s *site)) {
 }
 
 func (s *site) open() {
-	s.eng = kit.Must(stream.Open(s.dir, &stream.Options{FS: s.disk, Logger: s.logger, Remote: s.remote}))(s.t)
+	var disk vfs.FS = s.disk
+	if s.wrapDisk != nil {
+		disk = s.wrapDisk(disk)
+	}
+	s.eng = kit.Must(stream.Open(s.dir, &stream.Options{FS: disk, Logger: s.logger, Remote: s.remote}))(s.t)
 	s.server.Store(kit.Must(Serve(s.eng, nil, &s.o))(s.t))
 	s.raw = s.connect()
 }

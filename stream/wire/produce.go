@@ -138,6 +138,7 @@ func (c *conn) produce(h header, body []byte) error {
 		return err
 	}
 	c.enterTxnAtOnce(p)
+	c.preparePartitions(p)
 	p.waitedForQueues = 0
 	var failure error
 	for i := range p.batches {
@@ -165,6 +166,30 @@ func (c *conn) produce(h header, body []byte) error {
 	return c.acknowledge(p)
 }
 
+// preparePartitions prepares those partitions of a request that have not been written to since Open, side by side. A batch that is
+// damaged prepares none, so that it leaves no file behind.
+func (c *conn) preparePartitions(call *produceCall) {
+	if len(call.batches) < 2 || call.version < 3 {
+		return
+	}
+	var unprepared []*broker.Partition
+	for i := range call.batches {
+		b := &call.batches[i]
+		p, err := c.partitionOf(call, b)
+		if err == nil && !p.IsPrepared() && batch.Check(b.records) == nil {
+			unprepared = append(unprepared, p)
+		}
+	}
+	if len(unprepared) > 1 {
+		c.b.Prepare(unprepared)
+	}
+}
+
+func (c *conn) partitionOf(call *produceCall, b *producedBatch) (*broker.Partition, error) {
+	t := &call.resp.Topics[b.topic]
+	return (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, call.answer(b).Partition)
+}
+
 func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	switch {
 	case call.version < 3: // these carry older record formats
@@ -176,8 +201,8 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 		// Otherwise a client without idempotence would add a duplicate with each retry of a long outage.
 		return refusef(kerr.NotEnoughReplicas, "the object store cannot be reached")
 	}
-	t, answer := &call.resp.Topics[b.topic], call.answer(b)
-	p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, answer.Partition)
+	answer := call.answer(b)
+	p, err := c.partitionOf(call, b)
 	if err != nil {
 		return err
 	}

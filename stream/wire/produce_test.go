@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"io/fs"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -227,4 +228,36 @@ func TestRetryOfOldRecordsAfterReopen(t *testing.T) {
 			})
 		})
 	}
+}
+
+// slowMkdir is a disk on which each new directory of a partition takes 10 ms.
+type slowMkdir struct{ vfs.FS }
+
+func (d slowMkdir) Mkdir(name string) error {
+	if strings.Contains(name, "/t-") {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return d.FS.Mkdir(name)
+}
+
+// The new partitions of a request are prepared side by side. One whose batch is damaged gets no directory. (F10)
+func TestProducePreparesManyPartitions(t *testing.T) {
+	onSiteFor(t, 65, func(s *site) {
+		s.wrapDisk = func(disk vfs.FS) vfs.FS { return slowMkdir{disk} }
+		s.restartOn(s.disk)
+		all := make([]int32, 65)
+		for i := range all {
+			all[i] = int32(i)
+		}
+		req := s.rig().produceRequest(stampedBatch(batch.NoProducer(), 1, 1), all...)
+		req.Topics[0].Partitions[64].Records = []byte("damaged")
+		start := time.Now()
+		resp := call[*kmsg.ProduceResponse](s.rig().rawClient, req)
+		kit.Eq(s.t, "time", time.Since(start).Truncate(10*time.Millisecond), 40*time.Millisecond)
+		for _, answer := range resp.Topics[0].Partitions {
+			kit.Eq(s.t, "refused", answer.ErrorCode != 0, answer.Partition == 64)
+		}
+		_, err := s.disk.Stat("/d/topics/t-64")
+		kit.Is(s.t, err, fs.ErrNotExist)
+	})
 }
