@@ -77,6 +77,9 @@ const maxCode = 1000
 
 // CodeNamed returns the error code that has this name, in any case.
 func CodeNamed(name string) (Code, bool) {
+	if strings.EqualFold(name, "NOT_LEADER_OR_FOLLOWER") {
+		name = "NOT_LEADER_FOR_PARTITION" // its name before Kafka 2.6, which franz-go has kept
+	}
 	for code := UnknownServerError; code < maxCode; code++ { // all undefined codes have the name of the first
 		if code != 0 && strings.EqualFold(code.String(), name) {
 			return code, true
