@@ -84,8 +84,9 @@ type linkConn struct {
 	mu struct {
 		sync.Mutex
 		writeBy      time.Time // the deadline of the request; zero if it has none or is canceled
-		requestedAt  time.Time
-		requestBytes int       // of the last request, until a response begins
+		unanswered   int       // requests whose responses have not been read
+		requestedAt  time.Time // since when the oldest of those has been the oldest
+		requestBytes int       // of the largest of those, until the last response begins
 		sentBy       time.Time // when that request will have crossed the link, if it has got extra time
 		response     incoming
 	}
@@ -141,8 +142,12 @@ func (c *linkConn) Write(request []byte) (int, error) {
 func (c *linkConn) beginRequest(bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.requestedAt = time.Now()
-	c.mu.requestBytes = bytes
+	if c.mu.unanswered == 0 {
+		c.mu.requestedAt = time.Now()
+		c.mu.requestBytes = 0
+	}
+	c.mu.unanswered++
+	c.mu.requestBytes = max(c.mu.requestBytes, bytes)
 	if extra := c.link.up.ExtraTime(bytes); extra > 0 && !c.mu.writeBy.IsZero() {
 		c.mu.sentBy = time.Now().Add(extra)
 		_ = c.Conn.SetWriteDeadline(c.mu.writeBy.Add(extra)) // a closed connection fails the write
@@ -157,6 +162,10 @@ func (c *linkConn) SetReadDeadline(t time.Time) error {
 	switch now := time.Now(); {
 	case t.IsZero():
 		c.link.down.Completed(ended.bytes, ended.last.Sub(ended.first))
+		c.mu.unanswered = max(c.mu.unanswered-1, 0)
+		if c.mu.unanswered > 0 {
+			c.mu.requestedAt = now
+		}
 	case t.After(now):
 		t = t.Add(max(c.mu.sentBy.Sub(now), 0))
 		c.mu.response = incoming{deadline: t, limit: c.link.down.Limit()}
@@ -191,6 +200,8 @@ func (c *linkConn) received(bytes int) {
 	r.last = time.Now()
 	if r.bytes == 0 {
 		r.first = r.last
+	}
+	if r.bytes == 0 && c.mu.unanswered <= 1 {
 		c.mu.requestBytes = 0
 		c.mu.sentBy = time.Time{}
 	}

@@ -151,12 +151,9 @@ func timeProbes(ctx context.Context, broker kmsg.Requestor, count, bytes int) (t
 
 // probeFor probes the link for the batches that wait for a leader, and fails them if it does not answer. p.mu is held, and released
 // meanwhile.
-func (p *producer) probeFor(leader int32) {
-	bytes := 0
-	for _, call := range p.mu.requests[leader] {
-		bytes += len(call.data)
-	}
-	if bytes == 0 || !p.client.links.to(leader).needsProbe(bytes) {
+func (p *producer) probeFor(leader int32, q *leaderQueue) {
+	bytes := q.totalBytes()
+	if bytes == 0 || q.requests > 0 || !p.client.links.to(leader).needsProbe(bytes) {
 		return
 	}
 	p.mu.Unlock()
@@ -168,11 +165,10 @@ func (p *producer) probeFor(leader int32) {
 	if err == nil {
 		return
 	}
-	for _, call := range p.mu.requests[leader] {
-		call.err = fmt.Errorf("%w: %w", errNotSent, err)
-		close(call.done)
+	for _, call := range q.calls {
+		call.end(fmt.Errorf("%w: %w", errNotSent, err))
 	}
-	p.mu.requests[leader] = nil
+	q.calls = nil
 }
 
 var errNotSent = errors.New("not sent")

@@ -39,6 +39,7 @@ func (f *forwarder) connect(ctx context.Context) error {
 		return err
 	}
 	f.producer = p.(*producer)
+	f.producer.window = 1 // after a failure, no later record may be on its way
 	f.producer.forwarding = &forwarding{onRetry: f.status.noteRetry, halted: map[string]error{}, partitions: map[string]int{}}
 	return nil
 }

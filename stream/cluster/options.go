@@ -80,6 +80,15 @@ type Options struct {
 	// On a slow link, requests are smaller than either limit.
 	MaxRequestBytes int
 
+	// MaxRequestsInFlight is how many produce requests may wait for an answer from one broker
+	// (max.in.flight.requests.per.connection). It is from 1 to 5, and the default is 1. Set it to 5: a producer then fills a long link,
+	// and a record does not wait a round trip for the one before it. Records are still written once and in order, whatever fails.
+	//
+	// The difference is that a record leaves earlier, after which the end of its context no longer cancels it. ProducerConfig.MaxInFlight,
+	// if set, limits the batches of one partition among those requests. A named producer, Forward and a queue's keeper do not use
+	// the window.
+	MaxRequestsInFlight int
+
 	// StopAtForgottenTxn leaves a hanging transaction to an operator if Kafka has forgotten its outcome. A transactional or named
 	// producer then fails with ErrForgottenTxn when it writes to that partition, and Process returns the error. The producer also
 	// starts no transaction while one of its commits may lack a marker. It needs Read on the topics that it writes to.
@@ -160,6 +169,10 @@ func (o *Options) withDefaults() (Options, error) {
 	if n := d.MaxRequestBytes; n != 0 && (n < leastRequestBytes || n > mostRequestBytes) {
 		errs = append(errs, fmt.Errorf("%w: MaxRequestBytes is %d, and not from %d to %d",
 			kafka.ErrInvalidConfig, n, leastRequestBytes, mostRequestBytes))
+	}
+	if n := d.MaxRequestsInFlight; n < 0 || n > maxWindow {
+		errs = append(errs, fmt.Errorf("%w: MaxRequestsInFlight is %d, and not from 1 to %d, the number of repeats that a broker recognizes",
+			kafka.ErrInvalidConfig, n, maxWindow))
 	}
 
 	if d.RequestTimeout < 0 || d.MetadataMaxAge < 0 {

@@ -23,13 +23,15 @@ import (
 // levels keep one order and are written once.
 //
 // A record is appended to its partition's last batch (producer_buffer.go). Each partition with batches has a goroutine
-// that sends them one at a time (producer_send.go). A named producer has one for all partitions (producer_sequence.go).
+// that sends them in order (producer_send.go), perhaps several at a time (producer_window.go). A named producer has one for all
+// partitions (producer_sequence.go). The batches for one leader share requests (producer_request.go).
 type producer struct {
 	sender
 	client      *clusterClient
 	config      stream.ProducerConfig
 	conn        *conn
 	requestRoom int         // see Options.requestRoom
+	window      int         // see windowSize
 	session     *txnSession // nil without a Name or TransactionalID
 	sequences   *sequences  // nil without a Name
 	forwarding  *forwarding // nil unless it belongs to Forward
@@ -49,11 +51,11 @@ type producer struct {
 		sync.Mutex
 		closed     bool
 		partitions map[stream.TopicPartition]*partitionProducer
-		requests   map[int32][]*produceCall // by leader; present while a goroutine sends them
-		smallUntil time.Time                // see backlogRoom
-		txn        *transaction             // the open one of Begin
-		ready      chans.Change             // a batch has stopped lingering
-		freed      chans.Change             // buffer memory was released
+		leaders    map[int32]*leaderQueue
+		smallUntil time.Time    // see backlogRoom
+		txn        *transaction // the open one of Begin
+		ready      chans.Change // a batch has stopped lingering
+		freed      chans.Change // buffer memory was released
 		metrics    stream.ProducerMetrics
 	}
 }
@@ -87,7 +89,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback, func() { p.stopLingering() })
 	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}
 	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
-	p.mu.requests = map[int32][]*produceCall{}
+	p.mu.leaders = map[int32]*leaderQueue{}
 	p.compressors.New = func() any { return batch.NewCompressor(batch.Codec(cfg.Compression), cfg.CompressionLevel) }
 
 	// A named producer is a transactional one to Kafka, whose epochs fence its older instances.
@@ -97,6 +99,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 		p.sequences = newSequences(p)
 	}
 
+	p.window = p.windowSize()
 	p.requestRoom = c.options.requestRoom(id)
 	if id != "" {
 		p.session = newTxnSession(p, id)

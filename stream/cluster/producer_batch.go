@@ -29,6 +29,8 @@ type producerBatch struct {
 	ticket        bound.Ticket // of its records
 	behindRefusal error        // a bound has refused an earlier batch while this one was buffered
 
+	early *earlySend // nil unless it was sent while an earlier batch had no answer
+
 	dropped map[int]error // entries that were taken out or refused, by index; nil for a duplicate
 	stored  storedCounts
 	retries int

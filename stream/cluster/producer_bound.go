@@ -107,7 +107,7 @@ func (d *delivery) awaitRoom(ctx context.Context, full error) error {
 	}
 
 	// Records can be taken out only of a whole batch that no attempt has written. A named producer has counted theirs already.
-	if d.uncertain || d.records != &b.builder || p.sequences != nil {
+	if d.uncertain || b.partition.hasDoubts || d.records != &b.builder || p.sequences != nil {
 		chans.Sleep(ctx, roomBackoff.After(d.refusals))
 		return nil
 	}

@@ -20,6 +20,8 @@ import (
 // partitionProducer buffers a producer's records for one partition.
 type partitionProducer struct {
 	tp stream.TopicPartition
+	// batchIsDue is signalled when a batch is opened, and when one stops lingering. It is nil without a window.
+	batchIsDue chan struct{}
 	// The producer's lock guards these.
 	batches  []*producerBatch // without an outcome, oldest first
 	draining bool             // a goroutine sends them
@@ -33,6 +35,9 @@ type partitionProducer struct {
 	topicID   [16]byte  // in which id and sequence are used
 	sequence  int32     // of the next batch
 	writtenAt time.Time // see delivery.withTimeout
+	// See producer_window.go.
+	acknowledgedAt time.Time
+	hasDoubts      bool // an attempt has failed, and batches that were sent behind it may be written
 }
 
 // pendingRecord is a record on its way into a batch.
@@ -300,6 +305,9 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 	pp := p.mu.partitions[r.tp]
 	if pp == nil {
 		pp = &partitionProducer{tp: r.tp, id: noProducerID}
+		if p.window > 1 {
+			pp.batchIsDue = make(chan struct{}, 1)
+		}
 		p.mu.partitions[r.tp] = pp
 	}
 
@@ -325,6 +333,7 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 		pp.draining = true
 		go p.drain(pp)
 	}
+	chans.Signal(pp.batchIsDue)
 	return b
 }
 
@@ -333,6 +342,7 @@ func (p *producer) markReady(b *producerBatch) {
 	if !b.ready {
 		b.ready = true
 		p.mu.ready.Broadcast()
+		chans.Signal(b.partition.batchIsDue)
 	}
 }
 

@@ -6,22 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
 )
-
-// replicationTimeout is how long a leader waits for its followers before the batch is retried.
-const replicationTimeout = 10 * time.Second
 
 // drain sends a partition's batches until none is left.
 func (p *producer) drain(pp *partitionProducer) {
@@ -29,12 +23,16 @@ func (p *producer) drain(pp *partitionProducer) {
 	defer p.mu.Unlock()
 	for len(pp.batches) > 0 {
 		b := pp.batches[0]
-		p.linger(b)
+		if b.early == nil {
+			p.linger(b)
+		}
 		b.sealed = true
 		err := cmp.Or(p.checkNotHalted(pp.tp.Topic), pp.halted)
 		p.mu.Unlock()
-		if err == nil {
+		if err == nil && b.early == nil {
 			p.filterUnsent(b)
+		}
+		if err == nil {
 			err = p.sendBatch(b)
 		}
 		p.mu.Lock()
@@ -70,7 +68,7 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	d := delivery{producer: p, batch: b, records: &b.builder}
 	ctx, cancel := d.withTimeout(parent)
 	defer cancel()
-	b.sent = time.Now()
+	b.sent = cmp.Or(b.sent, time.Now())
 	err := d.run(ctx)
 	if err == errAllCanceled {
 		return nil
@@ -78,7 +76,10 @@ func (p *producer) sendBatch(b *producerBatch) error {
 	if err == nil {
 		d.markAllWritten()
 		d.advance()
-	} else if isUnwritable(err) || errors.Is(err, errTooLargeForLink) {
+		if d.isOutOfTurn {
+			b.partition.id = noProducerID
+		}
+	} else if !d.isCanceled && (isUnwritable(err) || errors.Is(err, errTooLargeForLink)) {
 		err = d.split(ctx, err)
 	}
 	if err == nil {
@@ -101,17 +102,21 @@ func (p *producer) sendBatch(b *producerBatch) error {
 
 // delivery is the state of one sendBatch.
 type delivery struct {
-	producer      *producer
-	batch         *producerBatch
-	records       *batch.Builder // the batch's, or a piece of them
-	data          []byte         // records, encoded; nil until they have a producer id
-	topic         *cachedTopic   // at the last attempt
-	timeout       *time.Timer    // nil unless it starts again with each piece
-	leader        int32          // at the last attempt
-	staysWhole    bool           // the records are not cut to suit the link
-	uncertain     bool           // an attempt may have written them
-	recut         bool           // that attempt was of a larger piece
-	produceAnswer                // to the last attempt
+	producer    *producer
+	batch       *producerBatch
+	records     *batch.Builder // the batch's, or a piece of them
+	data        []byte         // records, encoded; nil until they have a producer id
+	topic       *cachedTopic   // at the last attempt
+	timeout     *time.Timer    // nil unless it starts again with each piece
+	leader      int32          // at the last attempt
+	staysWhole  bool           // the records are not cut to suit the link
+	uncertain   bool           // an attempt may have written them
+	recut       bool           // that attempt was of a larger piece
+	isOutOfTurn bool           // they were sent early, and the partition has since left their sequence; see resume
+	// isCanceled says that the context has ended the delivery. The error may then be that of another batch of the transaction, and a
+	// request may still be reading data.
+	isCanceled    bool
+	produceAnswer // to the last attempt
 
 	// See awaitRoom.
 	refusals  int
@@ -151,7 +156,8 @@ func (d *delivery) advance() {
 	b.stored.bytes += int64(d.records.Len())
 	b.stored.compressedBytes += int64(len(d.data))
 	b.partition.topicID = d.topic.id
-	b.partition.sequence = (b.partition.sequence + int32(n)) & math.MaxInt32
+	b.partition.sequence = sequenceAfter(b.partition.sequence, n)
+	b.partition.acknowledgedAt = time.Now()
 	d.noteProgress()
 	if b.txn != nil {
 		b.txn.noteWritten(b.topicPartition(), d.offset)
@@ -173,7 +179,7 @@ func (d *delivery) mayMeetOldLimit() bool {
 func (d *delivery) run(ctx context.Context) error {
 	p, b := d.producer, d.batch
 	last, storageErrors := errNoResponse, 0
-	for ; ctx.Err() == nil; b.retries++ {
+	for ; ctx.Err() == nil || b.early != nil; b.retries++ {
 		err := d.attempt(ctx)
 		pause := backoff(b.retries)
 		outOfSequence := isOutOfSequence(err)
@@ -215,6 +221,7 @@ func (d *delivery) run(ctx context.Context) error {
 		}
 		chans.Sleep(ctx, pause)
 	}
+	d.isCanceled = true
 	if errors.Is(last, kafka.ErrFull) {
 		return fmt.Errorf("%w: %w", context.Cause(ctx), last)
 	}
@@ -239,6 +246,9 @@ func (d *delivery) topicIsNew(ctx context.Context) bool {
 // moved.
 func (d *delivery) attempt(ctx context.Context) error {
 	p, b := d.producer, d.batch
+	if b.early != nil {
+		return d.resume(ctx)
+	}
 	tp := b.topicPartition()
 	t, err := p.client.topicAfter(ctx, tp.Topic, d.topic)
 	if err != nil {
@@ -269,19 +279,40 @@ func (d *delivery) attempt(ctx context.Context) error {
 		}
 	}
 
-	// Once a request has left, only a definite refusal shows that the batch is not in the log.
 	call := &produceCall{
 		tp: tp, topic: t.version(), data: d.data, canBeCut: d.records.Count() > 1 && !d.staysWhole, isExempt: d.isExempt,
 		done: make(chan struct{}),
 	}
 	d.leader = m.leader(tp)
-	sent, err := p.submit(ctx, d.leader, call)
-	if err == nil || isUnwritable(err) {
+	p.mu.Lock()
+	p.submit(d.leader, call)
+	p.mu.Unlock()
+	return d.await(ctx, call)
+}
+
+// await waits for the result of the batch's call.
+func (d *delivery) await(ctx context.Context, call *produceCall) error {
+	p := d.producer
+	d.fillWindow(ctx, call)
+	sent := true
+	err := chans.Await(ctx, call.done)
+	if err == nil {
+		err = call.err
 		d.produceAnswer = call.produceAnswer
-	} else if sent && !isRefusal(err) {
+	} else {
+		p.mu.Lock()
+		sent = !p.withdraw(call)
+		p.mu.Unlock()
+	}
+	if err == nil {
+		return nil
+	}
+
+	// Once a request has left, only a definite refusal shows that the batch is not in the log.
+	if sent && !isRefusal(err) {
 		d.uncertain = true
 	}
-	return err
+	return d.emptyWindow(ctx, err)
 }
 
 // isRefusal reports whether err proves that a batch is not in the log. NOT_LEADER_OR_FOLLOWER does not prove it: a leader also
@@ -302,9 +333,7 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 	p, b := d.producer, d.batch
 	pp := b.partition
 	id := pp.id
-	stamp := batch.Stamp{LeaderEpoch: -1}
 	if b.txn != nil {
-		stamp.Attributes = batch.AttrTransactional
 		id, err = b.txn.addPartitions(ctx, pp.tp)
 	} else if id == noProducerID {
 		id, err = p.nextID(ctx, pp)
@@ -318,12 +347,21 @@ func (d *delivery) encode(ctx context.Context) (err error) {
 		pp.id = id
 		pp.sequence = 0
 	}
-	stamp.ProducerID = id.id
-	stamp.ProducerEpoch = id.epoch
-	stamp.BaseSequence = pp.sequence
-	d.data = p.compress(d.records.Seal(stamp))
+	d.data = p.compress(d.records.Seal(b.stamp(id, pp.sequence)))
 	return nil
 }
+
+// stamp returns the header fields for records of the batch that begin at a sequence.
+func (b *producerBatch) stamp(id producerID, sequence int32) batch.Stamp {
+	stamp := batch.Stamp{LeaderEpoch: -1, ProducerID: id.id, ProducerEpoch: id.epoch, BaseSequence: sequence}
+	if b.txn != nil {
+		stamp.Attributes = batch.AttrTransactional
+	}
+	return stamp
+}
+
+// sequenceAfter returns the sequence that follows n records. Sequences wrap around to 0.
+func sequenceAfter(sequence int32, n int) int32 { return (sequence + int32(n)) & math.MaxInt32 }
 
 // compress returns b in the producer's codec, unless that is no smaller.
 func (p *producer) compress(b batch.Batch) batch.Batch {
@@ -335,149 +373,4 @@ func (p *producer) compress(b batch.Batch) batch.Batch {
 		}
 	}
 	return b
-}
-
-// produceCall is one batch in a Produce request.
-type produceCall struct {
-	tp       stream.TopicPartition
-	topic    topicVersion
-	data     []byte
-	canBeCut bool // it fails with errTooLargeForLink if it exceeds the limit of the link
-	isExempt bool // see bound.Tag
-	done     chan struct{}
-	err      error
-	produceAnswer
-}
-
-// errTooLargeForLink hands a batch back unsent, to be cut into pieces.
-var errTooLargeForLink = errors.New("the batch is too large for the speed of the link")
-
-// produceAnswer is what a broker says of a batch, beside its error.
-type produceAnswer struct {
-	offset     int64
-	appendTime int64   // -1 unless the topic uses LogAppendTime
-	invalid    []int32 // the indexes of the records for which the batch was refused, if it names them (KIP-467)
-}
-
-// submit adds a batch to the leader's next request, and waits for the response.
-func (p *producer) submit(ctx context.Context, leader int32, call *produceCall) (sent bool, err error) {
-	p.mu.Lock()
-	queue, running := p.mu.requests[leader]
-	p.mu.requests[leader] = append(queue, call)
-	p.mu.Unlock()
-	if !running {
-		go p.sendRequests(leader)
-	}
-	if err = chans.Await(ctx, call.done); err == nil {
-		return true, call.err
-	}
-
-	// ctx has ended. A batch that is still queued is taken back, and is then certainly not written.
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	i := slices.Index(p.mu.requests[leader], call)
-	if i >= 0 {
-		p.mu.requests[leader] = slices.Delete(p.mu.requests[leader], i, i+1)
-	}
-	return i < 0, err
-}
-
-// sendRequests sends a leader's batches until none is left. Those that arrive during a request share the next.
-func (p *producer) sendRequests(leader int32) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for {
-		p.probeFor(leader)
-		queue := p.mu.requests[leader]
-		if len(queue) == 0 {
-			break
-		}
-		linkBytes := p.client.links.to(leader).up.Limit()
-		if first := queue[0]; first.canBeCut && len(first.data) > linkBytes {
-			p.mu.requests[leader] = queue[1:]
-			first.err = errTooLargeForLink
-			close(first.done)
-			continue
-		}
-
-		calls := map[stream.TopicPartition]*produceCall{}
-		size := 0
-		for room := min(p.backlogRoom(), linkBytes); len(queue) > 0; queue = queue[1:] {
-			grown := size + inRequest(queue[0].tp.Topic, len(queue[0].data))
-			if len(calls) > 0 && grown > room {
-				break
-			}
-			size = grown
-			calls[queue[0].tp] = queue[0]
-		}
-		p.mu.requests[leader] = queue
-		p.mu.Unlock()
-		err := p.sendRequest(leader, calls)
-		for _, call := range calls {
-			call.err = err
-			close(call.done)
-		}
-		p.mu.Lock()
-		if unanswered := len(calls) > 0; unanswered && size > p.requestRoom {
-			p.mu.smallUntil = time.Now().Add(smallRequestsFor)
-		}
-	}
-	delete(p.mu.requests, leader)
-}
-
-// sendRequest completes and removes the calls that the leader answers. It returns the error of the others.
-func (p *producer) sendRequest(leader int32, calls map[stream.TopicPartition]*produceCall) (err error) {
-	// Acks -1 is acks=all, which an idempotent producer must use.
-	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
-	ctx, check := p.ctx, p.topicCheckOf(leader)
-	if p.session != nil {
-		req.TransactionID = &p.session.name
-	} else if ctx, err = check.guard(ctx, p.client.conn.Broker(int(leader)), calls); err != nil {
-		return err
-	}
-	size := 0
-	for topic, ps := range byTopic(partitionsOf(calls)) {
-		t := kmsg.ProduceRequestTopic{Topic: topic}
-		for _, n := range ps {
-			call := calls[partition(topic, n)]
-			entry := kmsg.ProduceRequestTopicPartition{Partition: n, Records: call.data}
-			if call.isExempt {
-				entry.UnknownTags.Set(bound.Tag, nil)
-			}
-			t.Partitions = append(t.Partitions, entry)
-			size += len(call.data)
-		}
-		req.Topics = append(req.Topics, t)
-	}
-
-	start := time.Now()
-	resp, err := req.RequestWith(ctx, p.conn.Broker(int(leader)))
-	if err != nil {
-		// The broker may have a new address, which franz-go learns from any metadata on these connections.
-		_, _ = p.conn.brokers(p.ctx)
-		return produceError(err, size)
-	}
-	p.client.links.to(leader).up.Completed(size, check.since(start))
-
-	for _, t := range resp.Topics {
-		for _, r := range t.Partitions {
-			if call := calls[partition(t.Topic, r.Partition)]; call != nil {
-				delete(calls, call.tp)
-				call.offset = r.BaseOffset
-				call.appendTime = r.LogAppendTime
-				for _, record := range r.ErrorRecords {
-					call.invalid = append(call.invalid, record.RelativeOffset)
-				}
-				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
-				if full := diskFullError(r.ErrorCode, call.tp, r.ErrorMessage); full != nil && p.client.options.FullQueues {
-					call.err = full
-				}
-				if full := refusalOf(&r); full != nil {
-					call.err = full
-				}
-				close(call.done)
-			}
-		}
-	}
-	return errNoResponse
 }

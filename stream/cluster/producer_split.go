@@ -83,7 +83,7 @@ func (s *splitter) settle(err error) error {
 		if d.uncertain {
 			s.inDoubt = append(s.inDoubt, n)
 		}
-	case !isUnwritable(err), n == 1 && d.uncertain:
+	case !isUnwritable(err), d.isCanceled, n == 1 && d.uncertain:
 		return err
 	case n == 1:
 		s.refuse([]int32{0}, err)

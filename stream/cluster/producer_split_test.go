@@ -1,11 +1,15 @@
 package cluster_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -15,6 +19,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // hideSettings makes a fake cluster refuse to show the settings of topic t, as to a client that may only write.
@@ -286,4 +291,37 @@ func TestProducerWaitsForARaisedLimit(t *testing.T) {
 			kit.ErrorOf(t, "ProduceSync", err, want)
 		})
 	}
+}
+
+// The error of a failed transaction names the record that was too large. A batch that it cancels must not be split for that, because a
+// request may still be about to send the batch's memory.
+func TestCanceledBatchIsNotSplit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, b := t.Context(), streamtest.Kafka(t)
+		create(t, b.Engine, "t", 2)
+		var connectTime atomic.Int64
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			time.Sleep(time.Duration(connectTime.Swap(0)))
+			return b.Dial(ctx, network, address)
+		}})
+		txn := kit.Must(newProducer(t, c, stream.ProducerConfig{
+			TransactionalID: "id", Partitioner: stream.ManualPartitioner(), BatchSize: 1000, Linger: 5 * time.Second,
+			DeliveryTimeout: 6 * time.Second,
+		}).Begin(ctx))(t)
+		large := stream.Record{Topic: "t", Value: make([]byte, 1000)}
+		b.Refuse(t, streamtest.Match{Kind: "Produce", Times: 1}, "MESSAGE_TOO_LARGE")
+		b.LoseRequest(t, streamtest.Match{Kind: "Produce", Times: 1, If: func(streamtest.Request) bool {
+			connectTime.CompareAndSwap(0, int64(7*time.Second))
+			return true
+		}})
+
+		txn.Produce(ctx, &stream.Record{Topic: "t", Partition: 1}, nil) // it times out first, and so ends the transaction
+		time.Sleep(time.Second)
+		txn.Produce(ctx, &large, nil) // it is refused
+		txn.Produce(ctx, &large, nil) // its retry waits for a connection
+		time.Sleep(20 * time.Second)
+		connectTime.Store(0)
+		kit.Check(t, txn.Abort(ctx))
+		kit.Eq(t, "committed records", len(drain(t, b.Engine, stream.ReadCommitted, tp("t", 0))), 0)
+	})
 }

@@ -28,8 +28,8 @@ func (o *Options) requestRoom(transactionalID string) int {
 // smallRequestsFor is how long a producer keeps to defaultRequestBytes after a larger request has failed.
 const smallRequestsFor = 5 * time.Minute
 
-// backlogRoom returns the bytes that a request has for the batches that wait for a broker; p.mu is held. A producer sends
-// one request at a time to each broker, so on a slow network their size limits its throughput. Without MaxRequestBytes it
+// backlogRoom returns the bytes that a request has for the batches that wait for a broker; p.mu is held. A producer has
+// few requests in flight to each broker, so on a long link their size limits its throughput. Without MaxRequestBytes it
 // therefore tries larger ones. Each batch still fits into a request of the default size, and can be repeated in one.
 func (p *producer) backlogRoom() int {
 	if p.client.options.MaxRequestBytes != 0 || time.Now().Before(p.mu.smallUntil) {

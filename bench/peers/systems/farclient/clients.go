@@ -16,7 +16,7 @@ var (
 )
 
 func produceWithRunnel(ctx context.Context, to route, b *backlog, acknowledge func(error)) error {
-	client, err := cluster.Connect(ctx, []string{to.address}, &cluster.Options{Dial: to.dial})
+	client, err := cluster.Connect(ctx, []string{to.address}, &cluster.Options{Dial: to.dial, MaxRequestsInFlight: 5})
 	if err != nil {
 		return err
 	}
