@@ -42,6 +42,7 @@ type producer struct {
 	compressors sync.Pool
 	ctx         context.Context // ends when Close gives up
 	cancel      context.CancelCauseFunc
+	warmUp      sync.WaitGroup
 	ended       chan struct{} // closed when Close has finished
 
 	partitionWarning client.PartitionWarning
@@ -109,11 +110,14 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	}
 
 	p.ctx, p.cancel = context.WithCancelCause(context.Background())
+	if p.window > 1 { // finding the brokers takes three round trips, which need not wait for the first batch
+		p.warmUp.Go(func() { _, _ = p.conn.brokers(p.ctx) })
+	}
 	if err = p.init(ctx); err == nil {
 		err = c.register(p)
 	}
 	if err != nil {
-		p.conn.Close()
+		p.closeConn()
 		return nil, err
 	}
 	return p, nil
@@ -294,11 +298,18 @@ func (p *producer) shutDown(ctx context.Context, txn *transaction) error {
 	failing, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = p.awaitBatches(failing) // the remaining records fail at once
-	p.conn.Close()
+	p.closeConn()
 	if err != nil {
 		return fmt.Errorf("%w before the producer had finished: %w", kafka.ErrClosed, err)
 	}
 	return nil
+}
+
+// closeConn closes the producer's connections, and waits for the request that has opened the first.
+func (p *producer) closeConn() {
+	p.cancel(kafka.ErrClosed)
+	p.conn.Close()
+	p.warmUp.Wait()
 }
 
 // IsLiteral tells stream.Jobs.Enqueue whether keys and values are stored as they are given.

@@ -162,9 +162,10 @@ func (p *producer) finish(b *producerBatch, err error) {
 		m.AckedBatches++
 	}
 
-	pp.spare = nil
-	if err == nil && len(pp.batches) > 0 { // after an error a request may still refer to the memory
-		pp.spare = b.builder.Buffer(2 * p.config.BatchSize)
+	if err != nil || len(pp.batches) == 0 { // after an error a request may still refer to the memory
+		pp.spares = nil
+	} else if len(pp.spares) < p.window {
+		pp.spares = append(pp.spares, b.builder.Buffer(2*p.config.BatchSize))
 	}
 	b.builder = batch.Builder{} // slow callbacks must not hold memory beyond BufferMemory
 	if err != nil || len(b.dropped) > 0 {

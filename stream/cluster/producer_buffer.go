@@ -25,8 +25,8 @@ type partitionProducer struct {
 	// The producer's lock guards these.
 	batches  []*producerBatch // without an outcome, oldest first
 	draining bool             // a goroutine sends them
-	spare    []byte           // the memory of an acknowledged batch
-	lastSize int              // its number of records
+	spares   [][]byte         // the memory of acknowledged batches, up to a window of them
+	lastSize int              // the number of records in the last of them
 	halted   error            // see client.WithHalt
 	hold     hold
 	// The goroutine that sends owns these.
@@ -99,6 +99,7 @@ func (s sender) buffer(
 	// With AcksNone, ProduceAll does not wait for the batch. A named producer's does, to learn of duplicates.
 	e.detached = e.awaited && e.noAck && p.sequences == nil
 	b = s.batchFor(&r)
+	b.builder.Reserve(r.size, r.limit)
 	b.builder.Append(e.timestamp, r.Key, r.Value, r.headers)
 	b.entries = append(b.entries, *e)
 	b.ticket.Add(ticket)
@@ -322,9 +323,8 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 	b := &producerBatch{
 		partition: pp, txn: s.txn, opened: time.Now(), done: make(chan struct{}), entries: make([]entry, 0, pp.lastSize),
 	}
-	b.builder.Reset(pp.spare)
+	b.builder.Reset(pp.takeSpare())
 	pp.batches = append(pp.batches, b)
-	pp.spare = nil
 
 	// A named producer sends all partitions together, in one transaction. Otherwise each has its own goroutine.
 	if p.sequences != nil {
@@ -335,6 +335,17 @@ func (s sender) batchFor(r *pendingRecord) *producerBatch {
 	}
 	chans.Signal(pp.batchIsDue)
 	return b
+}
+
+// takeSpare returns the memory of an acknowledged batch, or nil; p.mu is held.
+func (pp *partitionProducer) takeSpare() []byte {
+	n := len(pp.spares)
+	if n == 0 {
+		return nil
+	}
+	spare := pp.spares[n-1]
+	pp.spares = slices.Delete(pp.spares, n-1, n)
+	return spare
 }
 
 // markReady ends a batch's Linger; p.mu is held.

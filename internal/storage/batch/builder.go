@@ -45,6 +45,14 @@ func (b *Builder) Reset(buf []byte) {
 // MoveTo continues the batch in buf, whose contents are overwritten. The builder no longer uses its former buffer.
 func (b *Builder) MoveTo(buf []byte) { b.buf = append(buf[:0], b.buf...) }
 
+// Reserve makes room for n more bytes. It doubles the buffer, up to most bytes, where append would grow a large one by only a quarter,
+// and so copy each byte five times.
+func (b *Builder) Reserve(n, most int) {
+	if need := len(b.buf) + n; need > cap(b.buf) {
+		b.MoveTo(make([]byte, 0, max(need, min(2*cap(b.buf), most))))
+	}
+}
+
 // Count returns the number of records.
 func (b *Builder) Count() int { return int(b.count) }
 

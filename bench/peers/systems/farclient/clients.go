@@ -15,13 +15,17 @@ var (
 	Franz  = Client{produce: produceWithFranz, consume: consumeWithFranz}
 )
 
+// franzBufferBytes is what franz-go buffers of these records by default, which is 50,000 of them. No producer moves more than its buffer
+// in a round trip.
+const franzBufferBytes = 51_000_000
+
 func produceWithRunnel(ctx context.Context, to route, b *backlog, acknowledge func(error)) error {
 	client, err := cluster.Connect(ctx, []string{to.address}, &cluster.Options{Dial: to.dial, MaxRequestsInFlight: 5})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	p, err := client.NewProducer(ctx, stream.ProducerConfig{})
+	p, err := client.NewProducer(ctx, stream.ProducerConfig{BufferMemory: franzBufferBytes})
 	if err != nil {
 		return err
 	}
