@@ -22,6 +22,7 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/state", "package state", "nostate"},
 	{"stream/state", ") Drain(", "nonexmark"},
 	{"stream/state", "Strict bool", "nonexmark"},
+	{"stream/state", "Strict bool", "nostrict"},
 	{"stream/state", "Shards) Ready(", "noshards"},
 	{"internal/test/slowlink", "package slowlink", "nolink"},
 }

@@ -91,7 +91,9 @@ func (f fleet) input() state.Input[usage.Event] {
 // config has a clock that stands still without events, as that of newProcessor does.
 func (f fleet) config(instance int) state.Config {
 	address := fmt.Sprint("instance-", instance)
-	return state.Config{Name: f.Name, Dir: filepath.Join(f.Dir, address), Address: address, Idle: -1, Logger: slog.New(slog.DiscardHandler)}
+	return strict(state.Config{
+		Name: f.Name, Dir: filepath.Join(f.Dir, address), Address: address, Idle: -1, Logger: slog.New(slog.DiscardHandler),
+	})
 }
 
 // fill creates the input with a backlog.
