@@ -29,8 +29,10 @@ const (
 	// It is also rewritten once reads have lost about as much time as that takes. A look into one more table takes as long as it
 	// takes to rewrite bytesPerLook.
 	bytesPerLook = 16
-	// deadSamples is about how many old values a flush looks up.
-	deadSamples = 256
+	// deadSamples is about how many old values a flush looks up. Shards flush less at a time, and so share them, down to
+	// leastDeadSamples.
+	deadSamples      = 256
+	leastDeadSamples = 16
 )
 
 // alarm calls a function once, some time after the first call of set since it last ran. It is safe for concurrent use.
@@ -71,8 +73,9 @@ func (c *pebbleCache) shrinkDelay() time.Duration {
 
 // countDead estimates the stored bytes that a buffer is about to replace or delete.
 func (c *pebbleCache) countDead(b buffer) error {
+	samples := max(c.Budget().Share(deadSamples), leastDeadSamples)
 	for _, r := range b {
-		step := max(len(r.places)*len(b)/deadSamples, 1)
+		step := max(len(r.places)*len(b)/samples, 1)
 		for i := 0; i < len(r.places); i += step {
 			key := r.key(i)
 			old, closer, err := c.db.Get([]byte(key))
