@@ -87,6 +87,11 @@ instance has taken over without a handover.
 	numberFlag(c, &f.partitions, "num-partitions", 1, "the `number` of partitions of such a topic (default 1)")
 	flags.BoolVar(&f.wire.ClampReplication, "clamp-replication", false, "accept topics with any replication factor")
 	flags.BoolVar(&f.wire.AckBeforeSync, "ack-before-sync", false, "answer acks=all without waiting for the disk")
+	flags.Func("max-connections", "the `number` of connections that may be open (default 1024)", func(s string) error {
+		n, err := parseNumber[int32](s, 1)
+		f.wire.MaxConnections = int(n)
+		return err
+	})
 	nameFlag(c, &f.page.listen, "web", "also serve the page for the browser on this loopback `host:port`")
 	flags.BoolVar(&f.page.allowChanges, "web-allow-changes", false, "let that page run jobs now, cancel them and pause queues")
 	f.page.addOriginFlag(c, "web-trusted-origin")

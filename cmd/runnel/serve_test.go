@@ -84,6 +84,26 @@ func TestServe(t *testing.T) {
 	f.transcript("serve")
 }
 
+func TestServeWithMaxConnections(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	ctx, interrupt := context.WithCancel(t.Context())
+	r, w := io.Pipe()
+	status := make(chan int, 1)
+	go func() {
+		defer w.Close()
+		status <- newApp(ctx, nil, w, t.Output()).execute(f.args("serve $DIR --json --listen 127.0.0.1:0 --max-connections 2"))
+	}()
+	var started struct{ Address string }
+	kit.Check(t, json.NewDecoder(r).Decode(&started))
+	for i := range 3 {
+		c := kit.Must(kgo.NewClient(kgo.SeedBrokers(started.Address)))(t)
+		defer c.Close()
+		kit.Eq(t, "connected", c.Ping(ctx) == nil, i < 2)
+	}
+	interrupt()
+	kit.Eq(t, "exit status", <-status, 0)
+}
+
 // With the command of the Compose example, each port advertises its own address. The further ports obey the rules of --listen.
 func TestServeUnderTwoNames(t *testing.T) {
 	compose := kit.Must(os.ReadFile("../../examples/deploy/compose.yaml"))(t)

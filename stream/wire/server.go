@@ -270,7 +270,7 @@ func (s *Server) start(nc net.Conn, advertise string) error {
 		return context.Cause(ready)
 	}
 	if s.mu.conns >= s.o.MaxConnections && !s.closeOldestUnused() {
-		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d", s.mu.conns)
+		err := fmt.Errorf("wire.Options.MaxConnections is reached: %d; for runnel serve, raise --max-connections", s.mu.conns)
 		s.warn("connection refused", "error", err)
 		return err
 	}
