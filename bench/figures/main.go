@@ -8,12 +8,13 @@
 //	go run ./bench/figures -nexmark                         the same for "Nexmark"
 //	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
 //	go run ./bench/figures -link -kafka HOST:PORT           the same for "A distant broker"
+//	go run ./bench/figures -brokers -kafka HOST:PORT        the same for "Beside Apache Kafka", and its row in the README
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark, -flink or -link, which can be combined,
-// and also print their tables. Flink needs a JDK and Maven.
+// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark, -flink, -link or -brokers, which can
+// be combined, and also print their tables. Flink needs a JDK and Maven.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -50,6 +51,7 @@ func main() {
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
 	flag.StringVar(&p.postgres, "postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
 	flag.StringVar(&p.kafka, "kafka", "", "the `address` of a Kafka broker for the rows that need one")
+	flag.IntVar(&p.kafkaPID, "kafka-pid", 0, "the `id` of that broker's process, for its CPU time and memory")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
@@ -91,6 +93,9 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		all = tablesIn(texts)
 		maps.Copy(all, tables)
 	}
+	if err := addBrokersToReadme(all, results); err != nil {
+		return err
+	}
 	if texts, err = replaceTables(texts, all); err != nil {
 		return err
 	}
@@ -101,7 +106,7 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
 	}
 	for _, pt := range p.parts() {
-		if !pt.isLeftOut(results) {
+		if pt.rows != "" && !pt.isLeftOut(results) {
 			err = errors.Join(err, drawCharts(ctx, results, pt.file()))
 		}
 	}

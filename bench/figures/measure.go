@@ -36,6 +36,7 @@ type step struct {
 // A plan is what the command line says about the measurements.
 type plan struct {
 	postgres, kafka string
+	kafkaPID        int
 	tiny            bool
 	only            map[string]*bool // the flags of the parts, by name
 }
@@ -91,6 +92,9 @@ func measure(ctx context.Context, p plan) (results string, err error) {
 		lanes = [][]step{first, second}
 	}
 	if err := harness.Parallel(len(lanes), func(i int) error { return inTurn(lanes[i]...) }); err != nil {
+		return "", err
+	}
+	if err := p.measureBrokers(ctx, programs, results); err != nil {
 		return "", err
 	}
 	fmt.Fprintln(os.Stderr, "figures: measured in", time.Since(begin).Round(time.Second))

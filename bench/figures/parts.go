@@ -11,11 +11,11 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/versus"
 )
 
-// A part is a run of bench/peers whose tables can be rewritten without the others.
+// A part is a run whose tables can be rewritten without the others.
 type part struct {
 	name          string // of its flag, its mark and its file of results
 	about         string
-	rows, systems string // the values of -run and -systems
+	rows, systems string // the values of -run and -systems of bench/peers, if that measures it
 	imageGiB      string
 	programs      []string // that must be on the PATH
 	needsKafka    bool     // for all its rows
@@ -38,6 +38,8 @@ var parts = []part{{
 }, {
 	name: "link", about: "clients behind slow links",
 	rows: "^link/[^/]+/(produce|consume)$", systems: "Runnel|franz-go", imageGiB: "1", needsKafka: true, tables: versus.LinkTable,
+}, {
+	name: brokersPart, about: "Runnel beside Apache Kafka", needsKafka: true, tables: brokersTable,
 }}
 
 func (pt part) file() string { return pt.name + ".json" }
@@ -61,7 +63,7 @@ func (p plan) parts() []part {
 // partSteps returns the steps that measure the parts.
 func (p plan) partSteps(root, programs string) (steps []step) {
 	for _, pt := range p.parts() {
-		if pt.needsKafka && p.kafka == "" {
+		if pt.rows == "" || (pt.needsKafka && p.kafka == "") {
 			continue
 		}
 		steps = append(steps, step{peersDir, pt.file(), []string{
