@@ -24,7 +24,7 @@ var features = []struct{ dir, code, tagWithout string }{
 	{"stream/state", "Strict bool", "nonexmark"},
 	{"stream/state", "Strict bool", "nostrict"},
 	{"stream/state", "Shards) Ready(", "noshards"},
-	{"internal/test/slowlink", "package slowlink", "nolink"},
+	{"stream/cluster", "MaxRequestsInFlight", "nolink"},
 }
 
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.
