@@ -22,6 +22,8 @@ type disk struct {
 	addresses share // their bytes
 	maxMaps   int64 // how many there may be without other engines
 
+	writers atomic.Int64 // open files that may be written through a mapping
+
 	// CacheID remembers what is slow to ask for.
 	bootID atomic.Pointer[string]
 	mounts sync.Map // the kernel's number of a mount → mountID
@@ -51,7 +53,10 @@ func (d *disk) Create(name string, limit int64) (File, error) {
 		return nil, spaceError(err)
 	}
 	f := d.newFile(osf, name, limit, true)
-	f.written = mapAfter // a new file gets its mapping with the first write that can use one
+	if f.mapWrites && !d.hasManyWriters() {
+		f.mapWriter(0)
+	}
+	f.written = mapAfter // otherwise the first write that can use a mapping creates it
 	return f, nil
 }
 

@@ -29,6 +29,7 @@ type diskFile struct {
 	mapWrites bool // the writer may get a mapping, and has not been given one yet
 	noReserve bool // the file system cannot fallocate
 	inPlace   bool // the file system overwrites blocks where they are
+	isCounted bool // in disk.writers
 	pace      writePace
 
 	// ----
@@ -63,6 +64,10 @@ func (d *disk) newFile(osf *os.File, name string, limit int64, write bool) *disk
 	f.noReadMap.Store(!mayRead)
 	f.mapWrites = mayWrite && write
 	f.inPlace = f.mapWrites
+	f.isCounted = f.mapWrites
+	if f.isCounted {
+		d.writers.Add(1)
+	}
 	return f
 }
 
@@ -79,13 +84,13 @@ func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.pace.synced {
 		return f.writeSynced(p, off)
 	}
-	if len(p) >= largeWrite && f.pace.recent() < bulkBytes {
+	if len(p) >= largeWrite && f.isOneOfMany(bulkBytes) {
 		return f.writeChecked(p, off)
 	}
 	if off < f.low || off >= f.high || end > f.high {
 		return f.writeUnmapped(p, off)
 	}
-	if end > f.next && f.pace.recent() >= minWindow { // for a slower file, a sync would write more empty pages than records
+	if end > f.next && !f.isOneOfMany(minWindow) { // otherwise a sync would write more empty pages than records
 		f.requestAhead(end)
 	}
 	n, err := f.store(p, off)
@@ -267,6 +272,9 @@ func (f *diskFile) Close() error {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
 	f.mu.closed = true
+	if f.isCounted {
+		f.fs.writers.Add(-1)
+	}
 	f.low, f.high = 0, 0
 	f.noReadMap.Store(true)
 	f.unmapping.Lock()

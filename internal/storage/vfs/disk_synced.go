@@ -18,7 +18,9 @@ const (
 	// A writer that makes several writes between rare syncs also counts as one: it may be spreading its records over many files.
 	rareSync   = 250 * time.Millisecond
 	rareWrites = 8
-	// From this size on, one system call costs less than the page faults of a store, unless the file takes bulkBytes.
+	// The helper of disk_ahead.go cannot prepare the pages of more files than fewWriters. From largeWrite bytes on, one system call then
+	// costs less than the page faults of a store.
+	fewWriters = 256
 	largeWrite = 1 << 10
 
 	smallSync  = 32 << 10  // bytes up to which a sync gains more from zeros than they cost
@@ -75,6 +77,13 @@ func (w *writePace) restart(syncs uint32) {
 	w.bytes = 0
 	w.writes = 0
 	w.overlap = 0
+}
+
+func (d *disk) hasManyWriters() bool { return d.writers.Load() > fewWriters }
+
+// isOneOfMany reports whether the disk has many writers, and this file gets fewer than so many bytes between two syncs.
+func (f *diskFile) isOneOfMany(bytes int64) bool {
+	return f.pace.recent() < bytes && f.fs.hasManyWriters()
 }
 
 // writeSynced writes to a file that is synced often. It uses pwrite, and fills the blocks ahead of small writes with zeros.

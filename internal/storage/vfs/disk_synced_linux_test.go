@@ -105,3 +105,41 @@ func TestRareSyncsKeepTheMapping(t *testing.T) {
 		kit.Eq(t, "pwrite after 64 writes a millisecond", pwriteAfter(64, time.Millisecond), true)
 	})
 }
+
+// One of many files gets no mapping for large writes, and no pages ahead of small ones, until it takes many bytes.
+func TestOneOfManyFiles(t *testing.T) {
+	d := testDisk(t)
+	for range fewWriters {
+		mapped(t, d, 1<<20)
+	}
+	f := mapped(t, d, 64<<20)
+	kit.Check(t, f.Reserve(16<<20))
+	var off int64
+	write := func(n int) (stored bool) {
+		before := f.written
+		off += int64(kit.Must(f.WriteAt(make([]byte, n), off))(t))
+		return f.written == before
+	}
+	write(largeWrite)
+	kit.Eq(t, "mapped after a large write", f.writer.Load() != nil, false)
+	write(100)
+	for range 1000 {
+		kit.Eq(t, "a small write is a store", write(100), true)
+	}
+	kit.Eq(t, "pages are asked for up to", f.ahead.target.Load(), 0)
+	kit.Eq(t, "a large write is a store", write(largeWrite), false)
+	kit.Eq(t, "a bulk write is a store", write(bulkBytes), true)
+	kit.Eq(t, "pages are asked for", f.ahead.target.Load() > off, true)
+
+	// A pwrite would hide that another program has truncated the file.
+	other := mapped(t, d, 1<<20)
+	kit.Check(t, other.Reserve(1<<20))
+	kit.Check(t, os.Truncate(other.name, 0))
+	_, err := other.WriteAt(make([]byte, largeWrite), 4096)
+	_, isFault := errors.AsType[*FaultError](err)
+	kit.Eq(t, "a fault", isFault, true)
+
+	kit.Check(t, other.Close())
+	kit.Check(t, f.Close())
+	kit.Eq(t, "many writers after Close", d.hasManyWriters(), false)
+}
