@@ -33,6 +33,7 @@ type producerBatch struct {
 	b          batch.Builder
 	buf        *[]byte // the builder's buffer; see takeBuffer
 	maxBytes   int     // size at which it is full
+	grownBytes int     // maxBytes once buf is no longer small
 	maxRecords int     // record count at which it is full
 	maxPlain   int     // maxRecords, or 0 if putFast must not add records
 	small      bool    // buf is smaller than BatchSize; see growBatch

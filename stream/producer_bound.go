@@ -75,7 +75,7 @@ func (pp *partitionProducer) holdTicket(ticket bound.Ticket) {
 	}
 	newest.ticket.Add(ticket)
 	if newest == a.open && pp.reserved.Load() == nil {
-		pp.reserved.Store(newest.ticket.Reserve(int64(newest.maxBytes + maxReservedRecord)))
+		pp.reserved.Store(newest.ticket.Reserve(int64(newest.grownBytes + maxReservedRecord)))
 	}
 }
 

@@ -70,15 +70,14 @@ func (m *manyPartitions) takeSmallBuffer(size int) *[]byte {
 // growBatch moves a batch from a small buffer into one of BatchSize, and reports whether it did. It does so if a record of size bytes
 // then fits, and if the memory is free. pp.mu is held.
 func (p *producer) growBatch(b *producerBatch, size int) bool {
-	limit := p.batchLimit(b.pp)
-	if !b.small || b.b.Len()+size > limit || !p.pool.tryAcquire(int64(p.c.BatchSize)-b.memory) {
+	if !b.small || b.b.Len()+size > b.grownBytes || !p.pool.tryAcquire(int64(p.c.BatchSize)-b.memory) {
 		return false
 	}
 	small := b.buf
 	b.memory = int64(p.c.BatchSize)
 	p.takeBuffer(b)
 	b.b.MoveTo(*b.buf)
-	b.maxBytes = limit
+	b.maxBytes = b.grownBytes
 	p.many.smallBuffers.Put(small)
 	return true
 }

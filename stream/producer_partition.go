@@ -229,7 +229,7 @@ func (p *producer) put(
 	if a.backingOff || p.c.Linger > 0 {
 		p.watchBatch(pp, b)
 	}
-	if (b.b.Len() >= b.maxBytes && !b.small) || b.count() >= b.maxRecords {
+	if b.b.Len() >= b.grownBytes || b.count() >= b.maxRecords {
 		a.closeFull()
 	}
 	return 0, nil
@@ -341,6 +341,7 @@ func (p *producer) openBatch(pp *partitionProducer, held int64) *producerBatch {
 	b.clock = p.e.b.NowMillis()
 	b.opened = time.Now()
 	b.maxBytes, b.maxRecords = p.batchLimit(pp), max(1, p.c.BatchSize/minRecordBytes)
+	b.grownBytes = b.maxBytes
 	if b.small {
 		b.maxBytes = min(b.maxBytes, int(held))
 	}
