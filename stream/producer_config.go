@@ -69,13 +69,15 @@ type ProducerConfig struct {
 	BatchSize int
 	// MaxInFlight is how many appended batches per partition may be waiting for a sync (max.in.flight.requests.per.connection).
 	// The default is 5, or 1000 with Remote.Sync. With a value above 1, consecutive full batches of at least 8 KiB count as one,
-	// because one sync covers them. A ProduceSync that finds nothing buffered does not count.
+	// because one sync covers them. A ProduceSync that finds nothing buffered does not count. On a cluster, see
+	// cluster.Options.MaxRequestsInFlight.
 	MaxInFlight int
 	// MaxMessageBytes is the maximum size in bytes of a record in a batch of its own, before compression (max.request.size). The
 	// default is 1 MiB + 12. The topic's max.message.bytes applies too.
 	MaxMessageBytes int
 	// BufferMemory limits the buffered bytes (buffer.memory). The default is 32 MiB, and it must be at least BatchSize. Each
-	// batch counts as BatchSize until it is appended. A larger record counts as its buffer, which is at most twice its size.
+	// batch counts as BatchSize until it is appended. A larger record counts as its buffer, which is at most twice its size. If the
+	// producer writes to over 32 partitions, and a batch for each would take over half of the memory, batches begin smaller.
 	BufferMemory int64
 	// Compression is the codec for batches. CompressionLevel is its level (compression.gzip.level, compression.lz4.level,
 	// compression.zstd.level), and 0 selects the codec's default. A batch that does not shrink is stored uncompressed.

@@ -46,7 +46,8 @@
 //
 // # Edge cases of producers
 //
-//   - BatchSize is 1 MB by default, and each partition has one batch in flight at a time. That batch cannot be cancelled.
+//   - BatchSize is 1 MB by default, and each partition has one batch in flight, or up to Options.MaxRequestsInFlight. Such a batch
+//     cannot be cancelled.
 //   - A batch is sent in pieces if it would take over 3 s. To find that out, the client times padded Metadata requests of 12 to
 //     252 KiB in all: before its first large request to a broker, and after one has been slow. Below version 9 of Metadata there is
 //     no padding, so requests start at 64 KiB, and grow with the link.
