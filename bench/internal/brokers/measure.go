@@ -191,6 +191,10 @@ func (o Options) perfRun(ctx context.Context, s system, w workload, more ...stri
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // it removes its topics then
 	var out, notes strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &notes
+	// Kafka leaves gigabytes unsynced, and the next system's syncs would wait for them.
+	if err := host.SyncFileSystem(o.Dir); err != nil {
+		return Figures{}, err
+	}
 	cpuBefore := host.CPU(s.pid)
 	if err := cmd.Start(); err != nil {
 		return Figures{}, err

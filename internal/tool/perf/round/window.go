@@ -12,8 +12,9 @@ import (
 //
 // Records that wait for their acknowledgement do not count, since a full buffer makes for larger batches, as in any bulk load.
 type window struct {
-	least   int64
-	allowed int64 // the producer may send up to so many without another look
+	least        int64
+	mostUnsynced int64 // see mostUnsyncedBytes
+	allowed      int64 // the producer may send up to so many without another look
 
 	// The records that have been read are noted once in each lead.
 	noted, notedBefore int64
@@ -29,6 +30,9 @@ const (
 	// but no more than linkGrowth times all that it has carried.
 	linkTime   = 5 * time.Second
 	linkGrowth = 8
+	// An engine frees a batch's buffer before the sync, so many producers could run gigabytes ahead of the disk, and a round would end
+	// before their acknowledgements. mostUnsyncedBytes is for all producers together.
+	mostUnsyncedBytes = 256 << 20
 )
 
 func (p *producer) newWindow(size float64) window {
@@ -37,7 +41,8 @@ func (p *producer) newWindow(size float64) window {
 	if w.IsQueue() {
 		least = 4 * int64(w.Workers) * int64(w.Members) / int64(w.Producers)
 	}
-	return window{least: max(least, 2*p.burstSize, 2*int64(w.Transaction), int64(2*float64(w.BatchSize)/size))}
+	least = max(least, 2*p.burstSize, 2*int64(w.Transaction), int64(2*float64(w.BatchSize)/size))
+	return window{least: least, mostUnsynced: max(least, int64(mostUnsyncedBytes/size)/p.round.producerCount())}
 }
 
 // awaitRoom waits until the window has room. It returns the present time twice, or false at the end of the round.
@@ -65,10 +70,10 @@ func (p *producer) hasRoom(now time.Duration) bool {
 }
 
 func (p *producer) roomOnTheLink(now time.Duration) int64 {
-	if p.round.IsEmbedded {
-		return never
-	}
 	acknowledged := p.acknowledged.Load()
+	if p.round.IsEmbedded {
+		return p.window.mostUnsynced - (p.sent.Load() - acknowledged)
+	}
 	factor := min(linkTime.Seconds()/(now-p.round.start).Seconds(), linkGrowth)
 	return int64(factor*float64(acknowledged-p.filled)) + p.window.least - (p.sent.Load() - acknowledged)
 }
