@@ -176,8 +176,8 @@ func (l *Log) closeIdle(s *segment) bool {
 	if f == nil || l.mu.closed || l.segments.Load().active != s || l.Err() != nil {
 		return false
 	}
-	fsys := l.o.FS.(retryWhenOutOfFiles).FS // with the retry, each eviction could start another one
-	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncExclusiveOn(fsys, *f) != nil {
+	// The names are left to the next sync, since there may be no descriptor for them until this file is closed.
+	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncActive(*f, false) != nil {
 		return false
 	}
 	return s.closeIdle()

@@ -142,17 +142,18 @@ func (l *Log) sync(g *syncGroup) error {
 	if l.synced.Load() >= target {
 		return nil
 	}
+	if err := l.syncNames(); err != nil {
+		return err
+	}
 	s := l.segments.Load().active
 	if !s.acquire() {
 		return l.closedErr()
 	}
 	defer s.unref()
 	f := s.file.Load()
-	if f == nil {
-		return nil // a file is closed only once it is synced
-	}
-	if err := l.syncNames(l.o.FS); err != nil {
-		return err
+	if f == nil { // a file is closed only once it is synced
+		l.onSynced(target)
+		return nil
 	}
 	size := s.written.Load()
 	if !sabotage.On(sabotage.NoSync) {

@@ -6,8 +6,6 @@ import (
 	"io/fs"
 	"path"
 	"strings"
-
-	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // This file has the steps before the first append since Open: the directory, partition.metadata and the dirty mark.
@@ -67,7 +65,7 @@ func (l *Log) beginDir() error {
 	if err != nil {
 		return err
 	}
-	if err := l.writeMetadata(l.o.FS, false); err != nil {
+	if err := l.writeMetadata(false); err != nil {
 		return err
 	}
 	if err := l.o.FS.SyncDir(path.Dir(l.o.Dir)); err != nil {
@@ -89,7 +87,7 @@ func (l *Log) makeDir() error {
 func (l *Log) completeDir() error {
 	complete, err := l.hasDurableMetadata()
 	if err == nil && !complete {
-		err = l.writeMetadata(l.o.FS, true)
+		err = l.writeMetadata(true)
 	}
 	if err != nil {
 		return err
@@ -103,14 +101,14 @@ func (l *Log) completeDir() error {
 
 // syncNames makes partition.metadata and the name of the first segment durable, if they may not be. It must succeed before any record
 // counts as durable. The caller holds flush.running.
-func (l *Log) syncNames(fsys vfs.FS) error {
+func (l *Log) syncNames() error {
 	if !l.unsyncedNames.Load() {
 		return nil
 	}
 	// The file is written again, since an earlier sync may have failed, and another one would then prove nothing.
-	err := l.writeMetadata(fsys, true)
+	err := l.writeMetadata(true)
 	if err == nil {
-		err = fsys.SyncDir(l.o.Dir)
+		err = l.o.FS.SyncDir(l.o.Dir)
 	}
 	if err != nil {
 		return l.storageError(err)
@@ -124,12 +122,13 @@ func (l *Log) syncNames(fsys vfs.FS) error {
 func (l *Log) resumeNames() {
 	l.unsyncedNames.Store(true)
 	if !l.hasTopicID.Load() {
-		_ = l.writeMetadata(l.o.FS, true) // Remove needs it; after a failure, syncNames tries again
+		_ = l.writeMetadata(true) // after a failure, syncNames tries again
 	}
 }
 
 // writeMetadata writes partition.metadata. It overwrites in place, so that a crash cannot harm a file that is right already.
-func (l *Log) writeMetadata(fsys vfs.FS, sync bool) (err error) {
+func (l *Log) writeMetadata(sync bool) (err error) {
+	fsys := l.o.FS
 	name, text := path.Join(l.o.Dir, fileMetadata), metadataText(l.o.TopicID)
 	f, err := fsys.Create(name, 0)
 	if errors.Is(err, fs.ErrExist) {

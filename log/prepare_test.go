@@ -55,7 +55,15 @@ func TestDeferredNamesAreSyncedWithTheFirstRecords(t *testing.T) {
 		"wait":        func(t *testing.T, l *Log) { wait(t, l) },
 		"flush":       func(t *testing.T, l *Log) { kit.Check(t, l.Flush(t.Context())) },
 		"quick close": func(t *testing.T, l *Log) { kit.Must(l.CloseQuickly())(t) },
-		"eviction":    func(t *testing.T, l *Log) { kit.Eq(t, "closed", l.closeIdle(l.segments.Load().active), true) },
+		"eviction": func(t *testing.T, l *Log) {
+			sim := l.o.FS.(retryWhenOutOfFiles).FS.(*vfs.Sim)
+			sim.SetMaxOpen(1)
+			kit.Eq(t, "closed without a free descriptor", l.closeIdle(l.segments.Load().active), true)
+			kit.Eq(t, "durable end", l.DurableEnd(), 0)
+			wait(t, l)
+			kit.Eq(t, "durable end", l.DurableEnd(), 1)
+			sim.SetMaxOpen(0)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e, sim := deferringEnv(t)
@@ -122,12 +130,22 @@ func TestPowerCutBeforeTheNames(t *testing.T) {
 	mustAppend(t, l, plain(val(0, 10)))
 	for seed := range uint64(100) {
 		after := e.on(sim.Cut(vfs.Cut{Seed: seed, Keep: -1}))
-		after.open().Abandon()
+		if seed%2 == 0 { // the topic may have been deleted just before the cut
+			after.open().Abandon()
+			kit.Eq(t, "topic id", isIdentified(after), true)
+		}
 		left, err := Remove(after.fs, after.options().Dir, after.options().TopicID)
 		if err != nil || len(left) > 0 {
 			t.Fatalf("seed %d: Remove has left %v: %v", seed, left, err)
 		}
 	}
+}
+
+// isIdentified reports whether the log's directory has its topic id, or no segment.
+func isIdentified(e *env) bool {
+	o := e.options()
+	id, _ := ReadTopicID(e.fs, o.Dir)
+	return id == o.TopicID || !kit.Must(HasFiles(e.fs, o.Dir))(e.t)
 }
 
 // No record is durable while its names are not. (F4)
@@ -174,6 +192,16 @@ func TestFailedSyncOfTheParent(t *testing.T) {
 	failOps(sim, vfs.OpSyncDir, "d/topics")
 	kit.Is(t, l.Prepare(), syscall.EIO)
 	kit.Eq(t, "dirty", e.cp.dirty, false)
+}
+
+func TestCloseQuicklySyncsTheLastRecords(t *testing.T) {
+	e, sim := deferringEnv(t)
+	l := e.open()
+	mustAppend(t, l, plain(val(0, 10)))
+	wait(t, l)
+	mustAppend(t, l, plain(val(1, 10)))
+	kit.Must(l.CloseQuickly())(t)
+	wantAfterCut(t, e, sim, val(0, 10), val(1, 10))
 }
 
 func TestCloseQuicklyLosesOnlyHints(t *testing.T) {

@@ -40,8 +40,10 @@ func Remove(fsys vfs.FS, dir, topicID string) (left []string, err error) {
 			files = append(files, i.Name)
 		}
 	}
-	// A crash can leave the metadata torn, before there is another file.
-	if id, ok := parseMetadata(string(have)); (ok && id != topicID) || (!ok && len(files) > 0) {
+	// A power cut can leave the metadata torn before there is another file, or blank beside a first segment that was never synced.
+	isBlank := have != nil && allZero(have)
+	isNew := len(files) == 0 || (isBlank && slices.Equal(files, []string{fileName("", 0, suffixLog)}))
+	if id, ok := parseMetadata(string(have)); (ok && id != topicID) || (!ok && !isNew) {
 		return left, fmt.Errorf("%s: %w", dir, ErrStray)
 	}
 	for _, name := range files {

@@ -145,24 +145,28 @@ func (s *segment) sealTimeIndex() {
 
 // syncExclusive syncs the active segment, never at the same time as a group commit. Of two concurrent syncs the kernel
 // reports an error to only one, and a sync after a failed one proves nothing. mu is held.
-func (l *Log) syncExclusive(f vfs.File) error { return l.syncExclusiveOn(l.o.FS, f) }
+func (l *Log) syncExclusive(f vfs.File) error { return l.syncActive(f, true) }
 
-// syncExclusiveOn is syncExclusive with the file system on which syncNames opens its files.
-func (l *Log) syncExclusiveOn(fsys vfs.FS, f vfs.File) error {
+// syncActive is syncExclusive. Without withNames it opens no file, and the records are not yet durable if their names are not.
+func (l *Log) syncActive(f vfs.File, withNames bool) error {
 	l.flush.running <- struct{}{}
 	defer func() { <-l.flush.running }()
 	if err := l.Err(); err != nil {
 		return err
 	}
-	if err := l.syncNames(fsys); err != nil {
-		return err
+	if withNames {
+		if err := l.syncNames(); err != nil {
+			return err
+		}
 	}
 	if err := l.syncFile(f); err != nil {
 		return l.failSync(err)
 	}
 	s := l.segments.Load().active
 	s.syncedSize.Store(s.written.Load())
-	l.onSynced(l.end.Load())
+	if !l.unsyncedNames.Load() {
+		l.onSynced(l.end.Load())
+	}
 	return nil
 }
 
