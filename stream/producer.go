@@ -200,6 +200,7 @@ func (p *producer) flush(ctx context.Context) error {
 // awaitBatches sends all buffered records and waits for their outcomes, but not for their callbacks.
 func (p *producer) awaitBatches(ctx context.Context) error {
 	var c syncCall
+	p.prepareBuffered(p.eachPartition)
 	p.eachPartition(func(pp *partitionProducer) { p.flushPartition(pp, &c) })
 	return c.wait(ctx)
 }
@@ -222,10 +223,6 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 		}
 	}
 	a.due = a.open != nil
-	if p.needsPreparer(pp) {
-		p.handOver(pp)
-		return
-	}
 	p.drain(pp, senderBatches)
 }
 

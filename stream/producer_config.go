@@ -64,8 +64,8 @@ type ProducerConfig struct {
 	// TransactionTimeout is how long a transaction may stay open after its first record or offsets (transaction.timeout.ms). The
 	// transaction is then aborted, and Commit returns ErrTxnAborted. The default is 1 minute, and the maximum 15 minutes.
 	TransactionTimeout time.Duration
-	// BatchSize is the size in bytes at which a batch is full, before compression (batch.size). The default is 16 KiB. With 1,
-	// every record is a batch of its own.
+	// BatchSize is the size in bytes at which a batch is full, before compression (batch.size). The default is 16 KiB, or 1 MB
+	// on a cluster. With 1, every record is a batch of its own.
 	BatchSize int
 	// MaxInFlight is how many appended batches per partition may be waiting for a sync (max.in.flight.requests.per.connection).
 	// The default is 5, or 1000 with Remote.Sync. With a value above 1, consecutive full batches of at least 8 KiB count as one,

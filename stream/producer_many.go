@@ -30,12 +30,51 @@ func (p *producer) needsPreparer(pp *partitionProducer) bool {
 	return p.many.used.Load() > broker.FewLogs && !pp.p.IsPrepared()
 }
 
-// handOver leaves the partition's ready batches to a preparer, in place of a drain. pp.mu is held.
+// handOver leaves the partition's full batches to a preparer. A caller of Produce usually appends those itself, and may end its context
+// afterwards. So their contexts no longer cancel them. pp.mu is held.
 func (p *producer) handOver(pp *partitionProducer) {
-	if a := pp.mu.acc; !a.draining && !a.idle() {
+	a := pp.mu.acc
+	for _, b := range a.closed.all() {
+		b.contexts.unwatch()
+		b.dropCancelled(p)
+		b.contexts.reset()
+	}
+	if !a.draining {
 		p.wakeSender(pp)
 	}
 	p.updateWatches(pp)
+}
+
+// prepareBuffered prepares those of some partitions that have buffered records, side by side, for a caller that is about to append them.
+// It leaves out those that a preparer has.
+func (p *producer) prepareBuffered(each func(visit func(*partitionProducer))) {
+	if p.many.used.Load() <= broker.FewLogs {
+		return
+	}
+	var unprepared []*broker.Partition
+	each(func(pp *partitionProducer) {
+		if pp.p.IsPrepared() {
+			return
+		}
+		pp.mu.Lock()
+		defer pp.mu.Unlock()
+		if a := pp.mu.acc; a != nil && !a.idle() && !a.draining && !a.senderQueued && !a.backingOff {
+			unprepared = append(unprepared, pp.p)
+		}
+	})
+	p.e.b.Prepare(unprepared)
+}
+
+// onLingered is called by a partition's linger timer. The timers of many partitions can fire together, and each append needs an open
+// file, so those queue for a sender.
+func (p *producer) onLingered(pp *partitionProducer) {
+	if p.many.used.Load() <= broker.FewLogs {
+		p.sendLingered(pp)
+		return
+	}
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	p.wakeSender(pp)
 }
 
 // minSmallBuffer is the least size of a batch's buffer, in bytes.

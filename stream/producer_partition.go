@@ -85,7 +85,7 @@ func (p *producer) accumulatorFor(pp *partitionProducer) *accumulator {
 	a := pp.mu.acc
 	if a == nil {
 		a = &accumulator{}
-		a.linger.Init(func() { p.sendLingered(pp) })
+		a.linger.Init(func() { p.onLingered(pp) })
 		a.retry.Init(func() { p.retryNow(pp) })
 		a.deadline.Init(func() { p.expireBatches(pp) })
 		pp.mu.acc = a
@@ -166,7 +166,7 @@ func (p *producer) putAndDrain(
 	}
 	switch a := pp.mu.acc; {
 	case a.closed.len() == 0:
-	case p.needsPreparer(pp):
+	case p.c.Compression == CompressionNone && e.call == nil && !a.backingOff && p.needsPreparer(pp):
 		p.handOver(pp)
 	case p.c.Compression == CompressionNone:
 		p.drain(pp, inlineBatches)
@@ -388,8 +388,8 @@ func (p *producer) armLinger(pp *partitionProducer) {
 // batch would wake a sender, which would arrive after the callers had filled and appended it.
 const busyDelay = time.Millisecond
 
-// sendLingered drains the partition, including the open batch if it has lingered long enough. Senders and the linger
-// timer call it.
+// sendLingered drains the partition, including the open batch if it has lingered long enough. Senders and
+// onLingered call it.
 func (p *producer) sendLingered(pp *partitionProducer) {
 	pp.mu.Lock()
 	defer pp.mu.Unlock()

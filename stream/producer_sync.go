@@ -248,6 +248,11 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 	}
 	ctx, end := p.e.b.Injection.Expire(ctx)
 	defer end()
+	p.prepareBuffered(func(visit func(*partitionProducer)) {
+		for _, pp := range pps {
+			visit(pp)
+		}
+	})
 	for _, pp := range pps {
 		p.flushPartition(pp, nil)
 	}

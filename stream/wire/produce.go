@@ -180,9 +180,7 @@ func (c *conn) preparePartitions(call *produceCall) {
 			unprepared = append(unprepared, p)
 		}
 	}
-	if len(unprepared) > 1 {
-		c.b.Prepare(unprepared)
-	}
+	c.b.Prepare(unprepared)
 }
 
 func (c *conn) partitionOf(call *produceCall, b *producedBatch) (*broker.Partition, error) {

@@ -64,14 +64,16 @@ func TestFirstAppendsRunSideBySide(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withManyPartitions(t, 64, stream.ProducerConfig{Linger: time.Minute}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
-				rig.WantDuration(t, "64 new partitions", 4*time.Second, func() { produce(t, p, oneForEach("a", 64)) })
+				start := time.Now()
+				produce(t, p, oneForEach("a", 64))
+				kit.Eq(t, "time", time.Since(start), 4*time.Second)
 				kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
 			})
 		})
 	}
 }
 
-// The records that wait for a first append are cancelled by their contexts, and hold up no other partition.
+// Full batches that wait for a first append hold up no other partition. As with few partitions, their contexts may end after Produce.
 func TestRecordsBehindFirstAppends(t *testing.T) {
 	withManyPartitions(t, 64, stream.ProducerConfig{}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -92,9 +94,39 @@ func TestRecordsBehindFirstAppends(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
-		kit.Eq(t, "cancelled", failed.Load(), 48)
 		kit.Check(t, p.Close(t.Context()))
-		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 16)
+		kit.Eq(t, "cancelled", failed.Load(), 0)
+		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
+	})
+}
+
+// ProduceAll does not wait for records with AcksNone, but has appended them when it returns.
+func TestAcksNoneOnManyPartitions(t *testing.T) {
+	for _, size := range []int{1, 20_000} {
+		withManyPartitions(t, 64, stream.ProducerConfig{}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+			rs := oneForEach("a", 64)
+			for i := range rs {
+				rs[i].Acks, rs[i].Value = stream.AcksNone, make([]byte, size)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			kit.Must(p.ProduceAll(ctx, rs, nil))(t)
+			cancel()
+			kit.Eq(t, "appended", p.Metrics().Records, 40+64)
+			kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
+		})
+	}
+}
+
+// Batches that have lingered for the same time do not open their files all at once. (F11)
+func TestManyLingeringBatches(t *testing.T) {
+	config := stream.ProducerConfig{Linger: time.Millisecond}
+	withManyPartitions(t, 64, config, func(t *testing.T, _ *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		for _, r := range oneForEach("a", 64) {
+			p.Produce(t.Context(), &r, nil)
+		}
+		time.Sleep(1500 * time.Millisecond)
+		kit.Eq(t, "appended", p.Metrics().Records, 40+16)
+		time.Sleep(time.Minute)
 	})
 }
 
