@@ -188,17 +188,16 @@ func (d *delivery) resume(ctx context.Context) error {
 
 	err := d.await(ctx, early.call)
 	switch {
-	case err == nil || errors.Is(err, errOvertaken):
+	case err == nil || !d.isOutOfTurn || errors.Is(err, errOvertaken):
 		return err
-	case d.uncertain && d.isOutOfTurn:
+	case d.uncertain:
 		return fmt.Errorf("%w: %s: an earlier batch has failed, and this one was in flight behind it: %v",
 			cmp.Or(context.Cause(ctx), errUnanswered), pp.tp, err)
-	case !d.uncertain && (d.isOutOfTurn || isOutOfSequence(err)):
-		d.isOutOfTurn = false
-		d.data = nil
-		return fmt.Errorf("%w: %v", errNotYet, err)
 	}
-	return err
+	// It was refused, so it begins anew.
+	d.isOutOfTurn = false
+	d.data = nil
+	return fmt.Errorf("%w: %v", errNotYet, err)
 }
 
 var errUnanswered = errors.New("no definite answer")

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -152,10 +153,32 @@ func TestWindowBehindAFinalFailure(t *testing.T) {
 		errs := produceNumbers(ctx, t, p, 7)
 		kit.Is(t, errs[0], stream.ErrInvalidRecord)
 		for _, err := range errs[1:5] {
-			kit.Is(t, err, stream.ErrOutcomeUnknown)
+			kit.Says(t, err, stream.ErrOutcomeUnknown, "an earlier batch has failed")
 		}
 		kit.Eq(t, "values", afterFirst(t, b), numbers(5, 7))
 	})
+}
+
+// A batch times out before any answer. The one behind it is younger, and gets its own outcome.
+func TestWindowBehindATimeout(t *testing.T) {
+	for isRefused, want := range map[bool][]string{false: {"early", "late", "0"}, true: {"late", "0"}} {
+		onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
+			p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 1, DeliveryTimeout: 4800 * time.Millisecond})
+			if isRefused {
+				b.Refuse(t, streamtest.Match{Kind: "Produce", Times: 1}, "NOT_ENOUGH_REPLICAS")
+			}
+			b.link.SetRate(8 * 2000)
+			outcomes := make(chan error, 2)
+			report := func(_ stream.Receipt, err error) { outcomes <- err }
+			p.Produce(ctx, &stream.Record{Topic: "t", Key: make([]byte, 10_000), Value: []byte("early")}, report) // it takes 5 s
+			time.Sleep(4500 * time.Millisecond)
+			p.Produce(ctx, &stream.Record{Topic: "t", Value: []byte("late")}, report)
+			kit.Is(t, <-outcomes, stream.ErrTimeout, stream.ErrOutcomeUnknown)
+			kit.Check(t, <-outcomes)
+			kit.Check(t, produceNumbers(ctx, t, p, 1)[0])
+			kit.Eq(t, "values", afterFirst(t, b), want)
+		})
+	}
 }
 
 func TestWindowAtABound(t *testing.T) {
@@ -216,6 +239,27 @@ func TestWindowOnSlowLinks(t *testing.T) {
 		}
 		kit.Eq(t, "records that crossed the link", sent, len(rs))
 		awaitEachKeyOnce(ctx, t, b.Engine, "t", len(rs))
+	})
+}
+
+// The requests in flight have together no more bytes than one would have alone. So the records behind them can still be cancelled.
+func TestWindowKeepsToTheLimitOfTheLink(t *testing.T) {
+	onLink(t, slowlink.Config{Rate: slowest, RoundTrip: windowTrip}, func(ctx context.Context, t *testing.T, b *farBroker) {
+		create(t, b.Engine, "t", 20)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, MaxRequestsInFlight: 5})
+		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner(), DeliveryTimeout: 20 * time.Second})
+		var unknown atomic.Int64
+		for range 40 {
+			p.Produce(ctx, &stream.Record{Topic: "t", Value: make([]byte, 30_000)}, func(_ stream.Receipt, err error) {
+				if errors.Is(err, stream.ErrOutcomeUnknown) {
+					unknown.Add(1)
+				}
+			})
+		}
+		kit.Check(t, p.Flush(ctx))
+		if n := unknown.Load(); n > 2 {
+			t.Errorf("%d records were in flight at their timeout", n)
+		}
 	})
 }
 
