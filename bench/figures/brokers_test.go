@@ -28,5 +28,7 @@ func TestTablesOfBrokers(t *testing.T) {
 		kit.Eq(t, "the README's table", tables["speed"],
 			before+"| produce and consume 1 KiB, 16 partitions (on EPYC) | written | 8 k/s | 2 k/s (Apache Kafka) | 2.00 to 9.00 |\n")
 	}
-	kit.Contains(t, kit.Must(brokersTable(file))(t), "| 8 k/s · 4 k/s · 2 k/s | 1 k/s | 1 ms · 2 ms · 3 ms | 2 µs · 1 µs · ? | 1 KiB · 2 KiB · ? |")
+	kit.Contains(t, kit.Must(brokersTable(file))(t),
+		"| 16 partitions, written | embedded | 8 k/s | 1.50 | 1 k/s | 1 ms | 2 µs | 1 KiB |\n",
+		"|  | `serve` | 4 k/s | 1.00 |  | 2 ms | 1 µs | 2 KiB |\n|  | Kafka | 2 k/s | 3.00 |  | 3 ms |  |  |\n")
 }

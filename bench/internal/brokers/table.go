@@ -20,30 +20,30 @@ func Read(file string) (results Results, _ error) {
 	return results, json.Unmarshal(data, &results)
 }
 
-// Table returns the results as Markdown. A row has the figures of the three systems in one cell.
+// Table returns the results as Markdown, with a line for each system of a row.
 func (r Results) Table() string {
-	table := harness.Table{Head: []string{"Workload", "Durability", "Highest rate", "At", "p99", "CPU for each record", "Memory"}}
+	table := harness.Table{Head: []string{"Workload", "System", "Highest rate", "Spread", "Fixed rate", "p99", "CPU for each record", "Memory"}}
 	for _, row := range r.Rows {
-		table.Add(row.Workload, row.Durability,
-			row.cell(func(f Figures) float64 { return median(f.Highest) }, chart.Rate), chart.Rate(row.Rate),
-			row.cell(func(f Figures) float64 { return float64(f.P99) }, chart.Nanoseconds),
-			row.cell(func(f Figures) float64 { return float64(f.CPU) }, chart.Nanoseconds),
-			row.cell(func(f Figures) float64 { return float64(f.Memory) }, chart.Bytes))
+		table.Add(row.Embedded.cells(row.Workload+", "+row.Durability, "embedded", chart.Rate(row.Rate))...)
+		table.Add(row.Serve.cells("", "`serve`", "")...)
+		table.Add(row.Kafka.cells("", "Kafka", "")...)
 	}
 	return fmt.Sprintf("Measured on %d cores (%s), on %s.\n\n%s", r.Machine.CPUs, r.Machine.CPU, r.Machine.FileSystem, table.Compact())
 }
 
-// cell shows one figure of each system. A figure that is not known is a question mark.
-func (row Row) cell(figure func(Figures) float64, format func(float64) string) string {
-	var texts []string
-	for _, f := range []Figures{row.Embedded, row.Serve, row.Kafka} {
-		text := "?"
-		if value := figure(f); value > 0 {
-			text = format(value)
+// cells returns a line of the table. A figure that is not known is left out.
+func (f Figures) cells(workload, system, fixedRate string) []string {
+	show := func(value float64, format func(float64) string) string {
+		if value <= 0 {
+			return ""
 		}
-		texts = append(texts, text)
+		return format(value)
 	}
-	return strings.Join(texts, " · ")
+	spread := fmt.Sprintf("%.2f", slices.Max(f.Highest)/slices.Min(f.Highest))
+	return []string{
+		workload, system, chart.Rate(median(f.Highest)), spread, fixedRate,
+		show(float64(f.P99), chart.Nanoseconds), show(float64(f.CPU), chart.Nanoseconds), show(float64(f.Memory), chart.Bytes),
+	}
 }
 
 // readmeRowStart begins the row that these results have in the README's table.
