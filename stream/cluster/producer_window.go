@@ -62,8 +62,8 @@ func (d *delivery) fillWindow(ctx context.Context, call *produceCall) {
 
 // mayLead reports whether batches may follow the present attempt.
 func (d *delivery) mayLead() bool {
-	p, b, pp := d.producer, d.batch, d.batch.partition
-	if p.window == 1 {
+	b, pp := d.batch, d.batch.partition
+	if d.producer.window == 1 {
 		return false
 	}
 	isFirstAttempt := b.retries == 0 && d.records == &b.builder && !d.isOutOfTurn
