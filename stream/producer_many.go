@@ -30,6 +30,13 @@ func (p *producer) needsPreparer(pp *partitionProducer) bool {
 	return p.many.used.Load() > broker.FewLogs && !pp.p.IsPrepared()
 }
 
+// mayHandOver reports whether a call of Produce may leave the partition's full batches to a preparer. That requires that its own record is
+// in the open batch: a caller whose record has filled a batch may rely on finding it appended. pp.mu is held.
+func (p *producer) mayHandOver(pp *partitionProducer) bool {
+	a := pp.mu.acc
+	return a.open != nil && !a.backingOff && p.needsPreparer(pp)
+}
+
 // handOver leaves the partition's full batches to a preparer. A caller of Produce usually appends those itself, and may end its context
 // afterwards. So their contexts no longer cancel them. pp.mu is held.
 func (p *producer) handOver(pp *partitionProducer) {

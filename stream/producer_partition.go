@@ -166,7 +166,7 @@ func (p *producer) putAndDrain(
 	}
 	switch a := pp.mu.acc; {
 	case a.closed.len() == 0:
-	case p.c.Compression == CompressionNone && e.call == nil && !a.backingOff && p.needsPreparer(pp):
+	case p.c.Compression == CompressionNone && e.call == nil && p.mayHandOver(pp):
 		p.handOver(pp)
 	case p.c.Compression == CompressionNone:
 		p.drain(pp, inlineBatches)

@@ -39,6 +39,15 @@ func oneForEach(topic string, partitions int) []stream.Record {
 	return rs
 }
 
+// twoBatchesForEach returns two records for each partition. The second does not fit into the batch of the first, and does not fill its own.
+func twoBatchesForEach(topic string, partitions int) (rs []stream.Record) {
+	for _, r := range oneForEach(topic, partitions) {
+		r.Value = make([]byte, 10_000)
+		rs = append(rs, r, r)
+	}
+	return rs
+}
+
 // slowMkdir is a disk on which each new directory of the topic "a" takes a second.
 type slowMkdir struct{ vfs.FS }
 
@@ -52,11 +61,13 @@ func (d slowMkdir) Mkdir(name string) error {
 func TestFirstAppendsRunSideBySide(t *testing.T) {
 	for name, produce := range map[string]func(*testing.T, stream.Producer, []stream.Record){
 		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) {
+			for i := range rs {
+				rs[i].Value = nil // ProduceAll appends a full batch at once
+			}
 			kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
 		},
 		"full batches": func(t *testing.T, p stream.Producer, rs []stream.Record) {
 			for _, r := range rs {
-				r.Value = make([]byte, 20_000)
 				p.Produce(t.Context(), &r, nil)
 			}
 			kit.Check(t, p.Flush(t.Context()))
@@ -65,9 +76,9 @@ func TestFirstAppendsRunSideBySide(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withManyPartitions(t, 64, stream.ProducerConfig{Linger: time.Minute}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
 				start := time.Now()
-				produce(t, p, oneForEach("a", 64))
+				produce(t, p, twoBatchesForEach("a", 64))
 				kit.Eq(t, "time", time.Since(start), 4*time.Second)
-				kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
+				kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 128)
 			})
 		})
 	}
@@ -78,9 +89,12 @@ func TestRecordsBehindFirstAppends(t *testing.T) {
 	withManyPartitions(t, 64, stream.ProducerConfig{}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var failed atomic.Int64
-		for _, r := range oneForEach("a", 64) {
-			r.Value = make([]byte, 20_000)
-			p.Produce(ctx, &r, func(_ stream.Receipt, err error) {
+		for i, r := range twoBatchesForEach("a", 64) {
+			recordCtx := t.Context()
+			if isInFullBatch := i%2 == 0; isInFullBatch {
+				recordCtx = ctx
+			}
+			p.Produce(recordCtx, &r, func(_ stream.Receipt, err error) {
 				if err != nil {
 					failed.Add(1)
 				}
@@ -96,7 +110,17 @@ func TestRecordsBehindFirstAppends(t *testing.T) {
 		synctest.Wait()
 		kit.Check(t, p.Close(t.Context()))
 		kit.Eq(t, "cancelled", failed.Load(), 0)
-		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 64)
+		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 128)
+	})
+}
+
+// As with few partitions, a record that fills its batch is appended when Produce returns.
+func TestRecordThatFillsItsBatchOnANewPartition(t *testing.T) {
+	withManyPartitions(t, 64, stream.ProducerConfig{BatchSize: 1}, func(t *testing.T, _ *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		for i, r := range oneForEach("a", 64) {
+			p.Produce(t.Context(), &r, nil)
+			kit.Eq(t, "appended", p.Metrics().Records, int64(40+i+1))
+		}
 	})
 }
 
