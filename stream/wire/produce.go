@@ -166,8 +166,8 @@ func (c *conn) produce(h header, body []byte) error {
 	return c.acknowledge(p)
 }
 
-// preparePartitions prepares those partitions of a request that have not been written to since Open, side by side. A batch that is
-// damaged prepares none, so that it leaves no file behind.
+// preparePartitions prepares those partitions of a request that have not been written to since Open, side by side. It leaves out
+// those that are likely to refuse their batch, since a partition without records should have no files.
 func (c *conn) preparePartitions(call *produceCall) {
 	if len(call.batches) < 2 || call.version < 3 {
 		return
@@ -176,7 +176,11 @@ func (c *conn) preparePartitions(call *produceCall) {
 	for i := range call.batches {
 		b := &call.batches[i]
 		p, err := c.partitionOf(call, b)
-		if err == nil && !p.IsPrepared() && batch.Check(b.records) == nil {
+		if err != nil || p.IsPrepared() {
+			continue
+		}
+		hasBound := p.Gates() != nil
+		if !hasBound && len(b.records) <= p.Topic().MaxMessageBytes() && batch.Check(b.records) == nil {
 			unprepared = append(unprepared, p)
 		}
 	}

@@ -240,24 +240,27 @@ func (d slowMkdir) Mkdir(name string) error {
 	return d.FS.Mkdir(name)
 }
 
-// The new partitions of a request are prepared side by side. One whose batch is damaged gets no directory. (F10)
+// The new partitions of a request are prepared side by side. One whose batch is damaged or too large gets no directory. (F10)
 func TestProducePreparesManyPartitions(t *testing.T) {
-	onSiteFor(t, 65, func(s *site) {
+	onSiteFor(t, 66, func(s *site) {
 		s.wrapDisk = func(disk vfs.FS) vfs.FS { return slowMkdir{disk} }
 		s.restartOn(s.disk)
-		all := make([]int32, 65)
+		all := make([]int32, 66)
 		for i := range all {
 			all[i] = int32(i)
 		}
 		req := s.rig().produceRequest(stampedBatch(batch.NoProducer(), 1, 1), all...)
 		req.Topics[0].Partitions[64].Records = []byte("damaged")
+		req.Topics[0].Partitions[65].Records = sizedBatch(2 << 20)
 		start := time.Now()
 		resp := call[*kmsg.ProduceResponse](s.rig().rawClient, req)
 		kit.Eq(s.t, "time", time.Since(start).Truncate(10*time.Millisecond), 40*time.Millisecond)
 		for _, answer := range resp.Topics[0].Partitions {
-			kit.Eq(s.t, "refused", answer.ErrorCode != 0, answer.Partition == 64)
+			kit.Eq(s.t, "refused", answer.ErrorCode != 0, answer.Partition >= 64)
 		}
-		_, err := s.disk.Stat("/d/topics/t-64")
-		kit.Is(s.t, err, fs.ErrNotExist)
+		for _, name := range []string{"t-64", "t-65"} {
+			_, err := s.disk.Stat("/d/topics/" + name)
+			kit.Is(s.t, err, fs.ErrNotExist)
+		}
 	})
 }

@@ -160,8 +160,8 @@ func (c *conn) enterTxnAtOnce(call *produceCall) {
 	var ps []*broker.Partition
 	for i := range call.batches {
 		b := &call.batches[i]
-		t, bt := &call.resp.Topics[b.topic], batch.Batch(b.records)
-		p, err := (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, call.answer(b).Partition)
+		bt := batch.Batch(b.records)
+		p, err := c.partitionOf(call, b)
 		if err != nil || len(bt) < batch.HeaderSize || !bt.Transactional() {
 			continue
 		}
