@@ -182,7 +182,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
 		Clean:  broker.CleanOptions{Interval: o.CleanInterval, Rate: max(o.CleanRate, 0), Memory: o.CleanMemory},
 		Events: broker.Events(o.Events), ReadOnly: o.ReadOnly, OffsetRetention: o.OffsetRetention,
-		CloseTimeout: o.CloseTimeout, Remote: o.remoteSettings(), Hosting: hidden.Of(&o).Hosting,
+		CloseTimeout: o.CloseTimeout, QuickClose: o.QuickClose, Remote: o.remoteSettings(), Hosting: hidden.Of(&o).Hosting,
 	})
 	if err != nil {
 		return nil, err

@@ -87,6 +87,9 @@ type Options struct {
 	CleanMemory int64
 	// CloseTimeout limits each step of Engine.Close: queues, consumers, producers. The default is 30 s.
 	CloseTimeout time.Duration
+	// QuickClose makes Engine.Close sync the records but not their index files, if over 256 partitions were written. No record depends
+	// on those files: after a power cut, Open rebuilds them. Such a Close raises the leader epoch, as a crash does.
+	QuickClose bool
 	// LockTimeout is how long Open waits for another engine to close the directory before it returns ErrLocked. By default Open
 	// does not wait. A timeout lets a new process start while the old one shuts down. ReadOnly never waits. With Remote,
 	// LockTimeout also limits how long Open waits as the standby of a live instance; see OpenContext.

@@ -36,13 +36,14 @@ var errFinding = errors.New("see the result")
 
 // app is one run of the command.
 type app struct {
-	ctx      context.Context // ends at Ctrl-C
-	stdin    io.Reader
-	out      *output
-	clock    func() time.Time // nil: time.Now
-	noSocket bool
-	args     []string     // the command line, without the command's own name
-	servers  clusterFlags // of the commands that accept them in place of a directory
+	ctx        context.Context // ends at Ctrl-C
+	stdin      io.Reader
+	out        *output
+	clock      func() time.Time // nil: time.Now
+	noSocket   bool
+	quickClose bool         // see stream.Options.QuickClose
+	args       []string     // the command line, without the command's own name
+	servers    clusterFlags // of the commands that accept them in place of a directory
 }
 
 func newApp(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) *app {
@@ -108,7 +109,7 @@ func (a *app) now() time.Time {
 func (a *app) logger() *slog.Logger { return slog.New(slog.NewTextHandler(noteWriter{a.out}, nil)) }
 
 func (a *app) targetOptions() ops.Options {
-	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock}}
+	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock, QuickClose: a.quickClose}}
 	o.Engine.Events.BatchesCut = func(tp stream.TopicPartition, end, _, records int64, quarantine string) {
 		a.out.Notef("%s: recovery ended the log at offset %d, and moved %d later records to %q", tp, end, records, quarantine)
 	}

@@ -177,6 +177,7 @@ func millisFlag(c *cobra.Command, p *time.Duration, name string, def int, usage 
 
 func (a *app) measure(c *cobra.Command, dir string, op ops.Op[ops.PerfRequest, ops.PerfResult], req ops.PerfRequest, verb string) error {
 	a.servers.needsNoQueues = true
+	a.quickClose = true
 	return a.withTarget(dir, op.Access, func(t *ops.Target) error {
 		if c.Flags().Changed("partitions") {
 			a.noteOtherPartitions(t, req)

@@ -35,6 +35,7 @@ type Options struct {
 	// OffsetRetention is how long unused committed offsets are kept; 0: forever.
 	OffsetRetention time.Duration
 	LockTimeout     time.Duration // how long Open waits for another engine to close; 0: not at all
+	QuickClose      bool          // see maxLogsToSyncHints
 	CloseTimeout    time.Duration // how long Close waits for the servers in front of the broker; 0: no limit
 	ReadOnly        bool
 	WallClock       func() time.Time // nil: time.Now
@@ -296,9 +297,8 @@ func (b *Broker) Close() error {
 	return errors.Join(errs...)
 }
 
-// MaxLogsToSyncHints is the number of written logs up to which Close syncs their index files and snapshots. With thousands of logs, those
-// syncs would take longer than a container has to stop.
-const MaxLogsToSyncHints = 256
+// maxLogsToSyncHints is the number of written logs up to which Close syncs their index files and snapshots even with Options.QuickClose.
+const maxLogsToSyncHints = 256
 
 // closeLogs seals the open logs, and records the shutdown.
 func (b *Broker) closeLogs() error {
@@ -316,8 +316,12 @@ func (b *Broker) closeLogs() error {
 			written++
 		}
 	}
+	quickly := b.o.QuickClose && written > maxLogsToSyncHints
+	if quickly {
+		b.EndEpochAtClose() // so verify takes hints that a power cut has torn for no damage, as it does after a crash
+	}
 	forEachParallel(ps, ManyLogsAtOnce, func(p *Partition) {
-		end, dirty, err := p.close(written > MaxLogsToSyncHints)
+		end, dirty, err := p.close(quickly)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

@@ -15,7 +15,8 @@ func (p *Partition) IsPrepared() bool {
 }
 
 // Prepare makes partitions ready for their first append, many at once, so that they share the disk's waits. It does nothing for one
-// partition, or while the broker has few logs. It returns no error, since the append repeats what has failed here, or finds the partition offline.
+// partition, or while the broker has few logs. It returns no error, since the append repeats what has failed here, or finds the partition
+// offline.
 func (b *Broker) Prepare(partitions []*Partition) {
 	if len(partitions) < 2 || b.openedLogs.Load()+int64(len(partitions)) <= FewLogs {
 		return

@@ -178,18 +178,9 @@ func LooksTorn(data []byte) bool {
 	return len(data)%sector == 0
 }
 
-// mayHaveTornHints reports whether an engine has ever crashed in the directory, or may have closed it without syncing the hints.
-func (v *Verifier) mayHaveTornHints() bool {
-	partitions := 0
-	for _, t := range v.b.Catalog.sortedTopics() {
-		partitions += t.PartitionCount()
-	}
-	return v.b.epoch.Load() > 0 || partitions > MaxLogsToSyncHints
-}
-
 // IsTornHint reports whether a finding of Verify is an index or a snapshot that a crash may have torn.
 func (v *Verifier) IsTornHint(d *kafka.CorruptError) bool {
-	if d.Topic == "" || d.From != d.To || !v.mayHaveTornHints() || errors.Is(d, kafka.ErrQuarantined) {
+	if d.Topic == "" || d.From != d.To || v.b.epoch.Load() == 0 || errors.Is(d, kafka.ErrQuarantined) {
 		return false
 	}
 	f, err := v.b.o.FS.OpenRead(d.File)

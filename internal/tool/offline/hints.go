@@ -31,7 +31,7 @@ func (p *partition) badHint(base int64, ext string, data []byte, pos int64, reas
 	switch {
 	case p.files.find(base, ext) == nil:
 		f.Problem = "missing; the engine does without it"
-	case torn && (p.survey.crashed() || p.survey.mayCloseQuickly()):
+	case torn && p.survey.crashed():
 		f.Problem = "incomplete, as a crash can leave it; the engine does without it"
 	default:
 		f.Damage = true

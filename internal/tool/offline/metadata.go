@@ -157,15 +157,6 @@ func (s *survey) readKeys() (err error) {
 // crashed reports whether an engine may ever have crashed in the directory.
 func (s *survey) crashed() bool { return !s.engine.Clean || s.engine.Incarnation > 0 }
 
-// mayCloseQuickly reports whether the directory has so many partitions that Close may have left their hints unsynced.
-func (s *survey) mayCloseQuickly() bool {
-	partitions := 0
-	for _, t := range s.topics {
-		partitions += t.Partitions
-	}
-	return partitions > broker.MaxLogsToSyncHints
-}
-
 // keepFinished turns off DeleteFinished in all topics. The store may have lost a reader, and the records that this reader needs would
 // otherwise be deleted.
 func (s *survey) keepFinished() error {

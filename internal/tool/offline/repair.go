@@ -231,7 +231,7 @@ func (p *partition) listMoves(staged string, kept map[string]bool) error {
 			oldData, oldErr := readFile(s.FS, s.abs(dir, entry.Name))
 			newData, newErr := readFile(s.FS, path.Join(staged, entry.Name))
 			same := oldErr == nil && newErr == nil && bytes.Equal(oldData, newData)
-			if same && !s.crashed() && !s.mayCloseQuickly() { // otherwise it may not be durable
+			if same && !s.crashed() { // after a crash it may not be durable
 				continue
 			}
 		}

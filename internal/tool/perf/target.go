@@ -164,7 +164,7 @@ func (s *site) withClient(ctx context.Context, n Needs, fn func(stream.Client) e
 	if err != nil {
 		return err
 	}
-	engine, err := stream.Open(dir, nil)
+	engine, err := stream.Open(dir, &stream.Options{QuickClose: true})
 	if err == nil {
 		err = cmp.Or(fn(engine), engine.Close())
 	}
