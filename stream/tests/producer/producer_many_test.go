@@ -2,6 +2,7 @@ package producer_test
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -216,5 +217,24 @@ func TestSmallBatchesWithoutMemoryToGrow(t *testing.T) {
 		kit.Check(t, p.Flush(t.Context()))
 		kit.Eq(t, "memory", p.Metrics().BufferBytes, 0)
 		kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 200)...)), 20_000)
+	})
+}
+
+// A full batch that waits for a preparer keeps to the DeliveryTimeout.
+func TestTimeoutBehindFirstAppends(t *testing.T) {
+	config := stream.ProducerConfig{DeliveryTimeout: 1500 * time.Millisecond}
+	withManyPartitions(t, 64, config, func(t *testing.T, _ *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		var timedOut atomic.Int64
+		for _, r := range twoBatchesForEach("a", 64) {
+			p.Produce(t.Context(), &r, func(_ stream.Receipt, err error) {
+				if errors.Is(err, stream.ErrTimeout) {
+					timedOut.Add(1)
+				}
+			})
+		}
+		time.Sleep(1750 * time.Millisecond)
+		// The preparers have finished 16 partitions, and are working on 16 more.
+		kit.Eq(t, "the records of the 32 other partitions have timed out", timedOut.Load() >= 2*32, true)
+		time.Sleep(time.Minute)
 	})
 }
