@@ -45,5 +45,5 @@ func StateTables(file string) (string, error) {
 	add(stateMemoryKey, "the peak of memory meanwhile", harness.WritingMemory)
 	add(stateMemoryKey, "the time to rebuild a deleted cache", harness.RebuildTime)
 	add(stateMemoryKey, "the peak of memory meanwhile", harness.RebuildMemory)
-	return fmt.Sprintf("%s\n%s", rates.Compact(), sizes.Compact()), nil
+	return fmt.Sprintf("%s\n%s\n%s", rep.machineSentence(), rates.Compact(), sizes.Compact()), nil
 }
