@@ -117,15 +117,6 @@ func (l *Log) syncNames() error {
 	return nil
 }
 
-// resumeNames is called by the recovery of a log in which no record is known to be durable. The last run may not have got as far as
-// syncNames, and a power cut may have torn partition.metadata.
-func (l *Log) resumeNames() {
-	l.unsyncedNames.Store(true)
-	if !l.hasTopicID.Load() {
-		_ = l.writeMetadata(true) // after a failure, syncNames tries again
-	}
-}
-
 // writeMetadata writes partition.metadata. It overwrites in place, so that a crash cannot harm a file that is right already.
 func (l *Log) writeMetadata(sync bool) (err error) {
 	fsys := l.o.FS

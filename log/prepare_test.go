@@ -122,6 +122,21 @@ func TestRecoveryResumesTheNames(t *testing.T) {
 	wantAfterCut(t, e, sim, val(0, 10))
 }
 
+// Cutting a torn tail syncs the segment, which does not make its records durable without the names. (A2)
+func TestCutTailWaitsForTheNames(t *testing.T) {
+	e, sim := deferringEnv(t)
+	l := e.open()
+	mustAppend(t, l, plain(val(0, 10)))
+	s := l.segments.Load().active
+	kit.Must((*s.file.Load()).WriteAt([]byte("a torn batch"), s.written.Load()))(t)
+	l.Abandon()
+	l = e.open()
+	defer l.Abandon()
+	kit.Eq(t, "cuts", len(e.cuts), 1)
+	wait(t, l)
+	wantAfterCut(t, e, sim, val(0, 10))
+}
+
 // Whatever a power cut leaves of the names, the log opens, and can be removed with its topic.
 func TestPowerCutBeforeTheNames(t *testing.T) {
 	e, sim := deferringEnv(t)

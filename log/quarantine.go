@@ -58,7 +58,9 @@ func (l *Log) cut(s *segment, tail bool, later []int64) error {
 	if err := l.syncFile(f); err != nil {
 		return err
 	}
-	l.recoverAsSynced(end)
+	if !l.unsyncedNames.Load() { // otherwise the records become durable with the names, at the next sync
+		l.recoverAsSynced(end)
+	}
 	return nil
 }
 

@@ -202,6 +202,8 @@ func (l *Log) load(c contents) error {
 		r = r.with(s)
 	}
 	l.segments.Store(r)
+	// If no record is known to be durable, the last run may not have got as far as syncNames.
+	l.unsyncedNames.Store(l.o.Dirty && rp == 0)
 	var damage []*kafka.CorruptError
 	for i := k; i < len(c.bases); i++ {
 		s := l.newSegment(c.bases[i])
@@ -230,8 +232,8 @@ func (l *Log) load(c contents) error {
 		}
 		break
 	}
-	if l.o.Dirty && rp == 0 {
-		l.resumeNames()
+	if l.unsyncedNames.Load() && !l.hasTopicID.Load() {
+		_ = l.writeMetadata(true) // a power cut has torn it; after a failure, syncNames tries again
 	}
 	if l.o.Dirty {
 		// Records after the recovery point may be in the page cache only. Syncing them may take a gigabyte of writes, so
