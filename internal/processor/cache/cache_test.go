@@ -13,6 +13,17 @@ import (
 
 // Wherever its manifest ends, a cache either counts as damaged or keeps later changes above the earlier ones.
 func TestManifestThatHasLostItsEnd(t *testing.T) {
+	// If pebble has just compacted in the background, each shorter manifest names a deleted table, and half of the test is idle.
+	for range 10 {
+		if cutManifestEverywhere(t) > 0 {
+			return
+		}
+	}
+	t.Error("no cache has opened")
+}
+
+// cutManifestEverywhere makes a cache, checks it with each shorter manifest, and returns how many of those have opened.
+func cutManifestEverywhere(t *testing.T) (opened int) {
 	before := vfs.NewSim(1)
 	for _, value := range []string{"first", "second", "third"} { // each Open begins a manifest with the tables so far
 		c := openOn(t, before)
@@ -21,7 +32,6 @@ func TestManifestThatHasLostItsEnd(t *testing.T) {
 	}
 	manifest := "/cache/" + kit.Must(atomicfs.ReadMarker(before.Pebble(), "/cache", "manifest"))(t)
 
-	opened := 0
 	for size := range kit.Must(before.Stat(manifest))(t).Size {
 		disk := before.Crash()
 		f := kit.Must(disk.Open(manifest, 0))(t)
@@ -39,5 +49,5 @@ func TestManifestThatHasLostItsEnd(t *testing.T) {
 		kit.Eq(t, fmt.Sprint("the value with ", size, " bytes"), string(kit.Must(c.Get(keyOf(0)))(t)), "new")
 		c.Close()
 	}
-	kit.Eq(t, "some have opened", opened > 0, true)
+	return opened
 }
