@@ -247,7 +247,7 @@ func TestGrowth(t *testing.T) {
 		for range 3 {
 			costs.add(t, usual, large, c)
 		}
-		const slack = 2 << 10
+		const slack = 8 << 10 // a change of a topic wakes the cleaner, whose 5 KiB may count for the call at any size
 		factor := 2.0
 		if mayGrow {
 			factor = 20
