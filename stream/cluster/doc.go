@@ -49,8 +49,8 @@
 //   - BatchSize is 1 MB by default, and each partition has one batch in flight, or up to Options.MaxRequestsInFlight. Such a batch
 //     cannot be cancelled.
 //   - A batch is sent in pieces if it would take over 3 s. To find that out, the client times padded Metadata requests of 12 to
-//     252 KiB in all: before its first large request to a broker, and after one has been slow. Below version 9 of Metadata there is
-//     no padding, so requests start at 64 KiB, and grow with the link.
+//     252 KiB in all: before its first batch of over 64 KiB to a broker, and after one has been slow. Below version 9 of Metadata
+//     there is no padding, so requests start at 64 KiB, and grow with the link.
 //   - With AcksNone, ProduceSync returns once the record is buffered, unless the producer is named.
 //   - Records without a key rotate over the partitions regardless of their backlog.
 //   - DeliveryTimeout counts from a batch's first record. Retries counts only the brokers' storage errors.
@@ -67,6 +67,12 @@
 // A transactional or named producer ends its own hanging transactions. Without the right to Read a topic, the producer cannot see
 // whose transaction is open there, and warns. As a precaution it repeats the marker of its last transaction. Processors and named
 // producers do that in all their partitions, and other producers only in the partition that a transaction writes to first.
+//
+// Txn.Commit checks its own markers if it has taken over a second. Otherwise it checks each partition that has only one replica in sync,
+// and with such a partition also the group's offsets. That adds a round trip, and a few more while another producer has an older
+// transaction open there. Without Read on the topic, that case also takes an empty transaction. While the partition is away, Commit waits
+// up to RequestTimeout. It then logs a warning and returns nil. The marker comes with the next write to that partition, or with a later
+// commit or start of a processor.
 //
 // # Edge cases of consumers
 //
@@ -225,6 +231,8 @@
 //     Time is 0.
 //   - A connection counts as dead after 10 s without a byte of a response, or 20 s after a produce request. Only a request that
 //     cannot be cut, such as one large record, gets more time, and only once the link has proved slow.
+//   - If your wrapper of the client also wraps its consumers, a processor cannot tell that an input is only slow, and continues
+//     without it.
 //
 // Queues work down to 128 kbit/s. Any instance that runs jobs can become the keeper, which needs more of its link than a worker. It
 // reads the state at a takeover, reads each job, writes it to the state topic, and sends it to its worker.

@@ -96,6 +96,8 @@ func (o *ForwardOptions) validate(seeds []string) error {
 //   - A forwarder sends at most 1 MiB or 5000 records in a round trip, before compression.
 //   - An engine that has run a forwarder starts again in a new leader epoch. So a Kafka client's transaction that is open across even
 //     a clean restart may be aborted.
+//   - A partition whose file has lost its end refuses new records until a forwarder with SkipCorrupt has started, which takes a moment.
+//     That option does not cover damage to the engine's metadata, and runnel verify reports skipped damage until its segment is deleted.
 //
 // [the guide to forwarding]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/forward.md
 func Forward(ctx context.Context, from *stream.Engine, seeds []string, o ForwardOptions) error {

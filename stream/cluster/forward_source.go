@@ -24,7 +24,8 @@ const HeaderForwarded = "runnel.forwarded"
 // has new sources, and so never counts as a repeat.
 //
 // If a processor's dead letter is produced again with its headers, that processor's handler gets it with a source of its own. So it
-// counts there, and only there. Further letters of the same record are repeats.
+// counts there, and only there. Further letters of the same record are repeats. But a repeat of the record that arrives after you have
+// fixed the handler, and before any later record of its source, counts beside its letter.
 func ForwardedFrom(headers []stream.Header) (source string, offset int64, ok bool) {
 	for _, h := range slices.Backward(headers) {
 		if h.Key != HeaderForwarded {

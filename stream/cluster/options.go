@@ -78,6 +78,9 @@ type Options struct {
 	// By default a batch has at most 1 MiB, and a larger record is sent alone. Batches that wait for the same broker share a
 	// request of up to 8 MiB. If such a request gets no answer, the producer limits its requests to 1 MiB for five minutes.
 	// On a slow link, requests are smaller than either limit.
+	//
+	// If the client may not read a topic's max.message.bytes, it splits a refused batch, resends it in order, and makes later batches
+	// smaller.
 	MaxRequestBytes int
 
 	// MaxRequestsInFlight is how many produce requests may wait for an answer from one broker
@@ -87,6 +90,10 @@ type Options struct {
 	// The difference is that a record leaves earlier, after which the end of its context no longer cancels it. ProducerConfig.MaxInFlight,
 	// if set, limits the batches of one partition among those requests. A named producer, Forward and a queue's keeper do not use
 	// the window.
+	//
+	// A producer moves at most its BufferMemory in a round trip, and a partition five times its BatchSize. A partition's first batch goes
+	// alone, and so does the first after a minute's pause. After an error, batches are retried one at a time. If a batch fails for good,
+	// those that were in flight behind it and have got no definite answer fail with ErrOutcomeUnknown.
 	MaxRequestsInFlight int
 
 	// StopAtForgottenTxn leaves a hanging transaction to an operator if Kafka has forgotten its outcome. A transactional or named

@@ -40,6 +40,8 @@
 //     that has timed out gets TRANSACTION_ABORTABLE, where Kafka returns INVALID_TXN_STATE.
 //   - A transaction's markers and offsets are already written when EndTxn returns. kafka-transactions.sh abort aborts the whole
 //     transaction, not only its part in one partition.
+//   - If several producers with the same transactional id are running after a restore, the first to abort or to initialize keeps the
+//     id, and the others are fenced.
 //   - With stream.Remote.Sync, the object store takes the place of Kafka's replicas for every batch that has acks=all or is in a
 //     transaction. During an outage of the object store, Produce gets REQUEST_TIMED_OUT, and NOT_ENOUGH_REPLICAS once Remote.Lease
 //     has run out. Other requests that change something wait.
