@@ -1,6 +1,6 @@
 // Figures measures the marked tables of docs/reference/benchmarks.md, bench/results and the README, and writes them into those
-// files, together with the charts. It needs Linux, root, and a machine that does nothing else. Run it in the root of the
-// repository.
+// files, together with the charts. It needs Linux, root, 11 GiB of disk, and a machine that does nothing else. Run it in
+// the root of the repository.
 //
 //	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
 //	go run ./bench/figures -state -kafka HOST:PORT          the same for the section "Tables and windows" alone

@@ -61,7 +61,10 @@ type rollout struct {
 }
 
 // measurePauses lets all instances but one write the keys. Under a live load, they then run for the time d, the last one joins, and each
-// is replaced.
+// is replaced, as soon as Ready has returned on the one before.
+//
+// A shard moves in a join or a replacement if its output begins to come from another process. Up to 0.5 s of its pause is the wait
+// for a heartbeat. A shard that stays is never stopped, but shares the cores with the loads of all instances.
 func (f fleet) measurePauses(ctx context.Context, d time.Duration) (_ harness.Sample, err error) {
 	if err := f.fill(ctx, f.event); err != nil {
 		return nil, err

@@ -16,7 +16,11 @@ import (
 	"github.com/runnelmq/runnel/stream/state"
 )
 
-// measureMemory lets a new process work off a backlog in all shards at once, and then counts for the time d what it writes.
+// measureMemory lets a new process work off a backlog in all shards at once, and then counts for the time d what it writes:
+// the bytes in files, and the records of the state topic.
+//
+// The peak is that of the whole process, with the embedded engine. Its mapped files are the program and the log, whose pages the kernel
+// can take back. On Kafka, a shard holds whole batches of its input.
 func (f fleet) measureMemory(ctx context.Context, d time.Duration) (harness.Sample, error) {
 	if err := f.fill(ctx, func(i int) usage.Event { return usage.EventOf(f.Row, i) }); err != nil {
 		return nil, err

@@ -15,7 +15,8 @@ import (
 )
 
 // measureRate starts the instances in this process, each with a client and a Dir of its own. Once they have spread the shards, it times
-// a backlog until its last event is committed.
+// a backlog until its last event is committed. One transaction gives them all events at once. A handler that computes does a fixed
+// number of arithmetic steps, so it takes longer than its row's title says on a slower core.
 func (f fleet) measureRate(ctx context.Context) (_ harness.Sample, err error) {
 	var client stream.Client
 	var instances []*state.Shards

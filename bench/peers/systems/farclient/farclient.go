@@ -1,4 +1,9 @@
 // Package farclient measures Kafka clients with their default settings, behind a link with a delay and a bandwidth.
+//
+//	go run -C bench/peers . -kafka HOST:PORT -run ^link/
+//
+// Besides the rows of the manual, that has rows with larger batches, and with one partition. Runnel's producer starts later than
+// franz-go's, because it first reads the topic's limits, confirms the topic and measures the link.
 package farclient
 
 import (

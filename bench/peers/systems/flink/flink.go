@@ -1,5 +1,11 @@
 // Package flink does rows of the kind catalog.Events with Apache Flink, whose whole cluster runs in one JVM. It needs a JDK of version
 // 17 or later, and Maven.
+//
+// The jobs use the DataStream API, with object reuse, Flink's own serializers without Kryo, and the parallel garbage collector. RocksDB
+// has 512 MiB, Bloom filters and incremental checkpoints.
+//
+// One JVM does all rounds of a row. It first repeats the job until the JIT compiler takes under a tenth of the CPU time, or for 12 s. A
+// round lasts from the first event to the last result.
 package flink
 
 import (
