@@ -242,7 +242,7 @@ func TestUndoneChildKeepsItsResult(t *testing.T) {
 }
 
 // The grandchild is dead when its parent succeeds without it.
-func TestHeirHandsOverItsUndos(t *testing.T) {
+func TestIndirectDescendantHandsOverItsUndos(t *testing.T) {
 	for _, isRevivedFirst := range []bool{false, true} {
 		t.Run(fmt.Sprint("revived before the cancel: ", isRevivedFirst), func(t *testing.T) {
 			withRig(t, job.Config{}, func(r *rig) {

@@ -85,18 +85,18 @@ func (r *Registry) takeFrom(
 	}
 
 	e := rules.Event{Kind: rules.Replaced, IsNextRound: isNextRound}
-	heir := *job
+	replacement := *job
 	if !isNextRound {
 		limit, _, _ := rules.ReplaceLimitOf(&rec.Record) // rules.JobOf has checked it
-		e.IsOverdue = rules.Debounce(&heir, &old, limit, rec.Timestamp, p.Queue.Now.Wall)
+		e.IsOverdue = rules.Debounce(&replacement, &old, limit, rec.Timestamp, p.Queue.Now.Wall)
 	}
-	if other != p || heir.ReadyBatch >= rules.FirstLine {
-		heir.ReadyBatch = 0 // each partition has a line of its own, and the heir may have another kind
+	if other != p || replacement.ReadyBatch >= rules.FirstLine {
+		replacement.ReadyBatch = 0 // each partition has a line of its own, and the replacement may have another kind
 	}
 	if _, err := other.Apply(old, old, e); err != nil {
 		return false, err
 	}
-	*job = heir
+	*job = replacement
 	return false, nil
 }
 

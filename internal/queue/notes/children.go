@@ -11,9 +11,9 @@ import (
 // A link is stored before its transaction is decided, so it may lead to a parent that has no such child. A report counts only if the
 // parent's note has the child's place.
 //
-// The other descendants of a job are its heirs: the next rounds of its children, and the jobs that its children have left running. An
-// heir has a link and a note too, so that the job can cancel it. An heir that was once a child hands over its undos, but a next round
-// does not.
+// The other descendants of a job are indirect: the next rounds of its children, and the jobs that its children have left running. An
+// indirect descendant has a link and a note too, so that the job can cancel it. One that was once a child hands over its undos, but a
+// next round does not.
 
 // childOf returns what a job knows of a child.
 func childOf(p *ledger.Partition, parent *jobtable.Job, name string) (_ jobtable.Child, found bool, err error) {

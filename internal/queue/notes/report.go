@@ -31,7 +31,7 @@ type departure struct {
 	totals   jobtable.NoteTotals
 
 	nextToPass jobtable.Note // where passToParent continues
-	heirs      int64         // totals.Heirs when passToParent began with the heirs
+	indirect   int64         // totals.Indirect when passToParent began with the indirect descendants
 	isTold     bool
 	timeline   timeline.Reader
 	isKept     bool

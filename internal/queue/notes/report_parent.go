@@ -94,7 +94,7 @@ func maySucceed(job *jobtable.Job) bool {
 func findParent(p *ledger.Partition, link *jobtable.Link, at jobtable.Place) (to parent, found bool, err error) {
 	to = parent{partition: p, note: jobtable.Note{Kind: jobtable.ChildNote, Name: link.Name}}
 	if link.Name == "" {
-		to.note = jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(at)}
+		to.note = jobtable.Note{Kind: jobtable.IndirectNote, Name: jobtable.IndirectName(at)}
 	}
 	if to.job, err = p.Table.GetSingle(link.Parent.Offset); err != nil {
 		return to, false, err
@@ -127,10 +127,10 @@ func (b *Book) tellOfUnknown(p *ledger.Partition, parent ledger.Key, d *departur
 	return isTold, err
 }
 
-// noteEnd records the end of a child or an heir in the parent's notes.
+// noteEnd records the end of a child or an indirect descendant in the parent's notes.
 func (b *Book) noteEnd(to *parent, end jobtable.End) error {
 	p := to.partition
-	if to.note.Kind == jobtable.HeirNote {
+	if to.note.Kind == jobtable.IndirectNote {
 		if end.Outcome != jobtable.Died {
 			p.Table.RemoveNote(to.job.Offset, to.note.Kind, to.note.Name)
 			p.MarkUnsaved()
@@ -166,13 +166,14 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 	}
 
 	// The undos come last, since the job may get further ones for as long as it has descendants.
-	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.HeirNote, jobtable.UndoNote}
+	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.IndirectNote, jobtable.UndoNote}
 	for _, kind := range kinds[max(slices.Index(kinds, d.nextToPass.Kind), 0):] {
 		if kind != d.nextToPass.Kind {
 			d.nextToPass = jobtable.Note{Kind: kind}
 		}
-		if kind == jobtable.HeirNote && d.heirs != d.totals.Heirs { // an heir has ended and left new heirs, perhaps before the cursor
-			d.heirs = d.totals.Heirs
+		// An indirect descendant may have ended and left new ones, perhaps before the cursor.
+		if kind == jobtable.IndirectNote && d.indirect != d.totals.Indirect {
+			d.indirect = d.totals.Indirect
 			d.nextToPass.Name = ""
 		}
 		notes, err := notesToPass(p, d, to)
@@ -245,7 +246,7 @@ func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent
 	return nil
 }
 
-// handOverDescendant makes the job of a note an heir of the parent, unless it has ended.
+// handOverDescendant makes the job of a note an indirect descendant of the parent, unless it has ended.
 func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *parent, totals *jobtable.NoteTotals) error {
 	at, mayBeOpen, err := DescendantOf(n)
 	other := p.Queue.PartitionAt(&at)
@@ -269,15 +270,16 @@ func handOverDescendant(p *ledger.Partition, d *departure, n jobtable.Note, to *
 	}
 	other.Table.SetLink(at.Offset, jobtable.Link{Parent: d.link.Parent})
 	other.MarkUnsaved()
-	to.partition.Table.SetNote(to.job.Offset, jobtable.Heir(at, n.HandsOverUndos() && d.handsOverUndos(to)))
-	totals.Heirs++
+	to.partition.Table.SetNote(to.job.Offset, jobtable.NewIndirectNote(at, n.HandsOverUndos() && d.handsOverUndos(to)))
+	totals.Indirect++
 	return nil
 }
 
-// DescendantOf returns the place in the note of a child or an heir. If mayBeOpen is false, that job is known to be finished.
+// DescendantOf returns the place in the note of a child or an indirect descendant. If mayBeOpen is false, that job is known to be
+// finished.
 func DescendantOf(n jobtable.Note) (at jobtable.Place, mayBeOpen bool, err error) {
-	if n.Kind == jobtable.HeirNote {
-		at, err = jobtable.DecodeHeir(n.Name)
+	if n.Kind == jobtable.IndirectNote {
+		at, err = jobtable.DecodeIndirect(n.Name)
 		return at, err == nil, err
 	}
 	child, err := jobtable.DecodeChild(n.Value)

@@ -75,9 +75,9 @@ type roundEnd struct {
 	tokenUndos []string // the note names of the undos for which tookTokenBefore is true
 	signals    []jobtable.SignalFacts
 	children   []string
-	// heirs are the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
-	heirs []ledger.Key
-	kept  []jobtable.Note // the new round gets these
+	// indirect lists the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
+	indirect []ledger.Key
+	kept     []jobtable.Note // the new round gets these
 }
 
 func (r *roundEnd) read() (err error) {
@@ -179,7 +179,7 @@ func (r *roundEnd) readChild(n jobtable.Note) error {
 	}
 	link, found, err := other.Table.Link(at.Offset)
 	if found && link.Parent == r.partition.StoredPlace(r.job.Offset) {
-		r.heirs = append(r.heirs, other.Key(at.Offset))
+		r.indirect = append(r.indirect, other.Key(at.Offset))
 	}
 	return err
 }
@@ -213,19 +213,19 @@ func (r *roundEnd) apply() {
 }
 
 // releaseChildren removes the notes of the round's children, which frees their names for the new round. Children that are open or dead
-// become heirs.
+// become indirect descendants.
 func (r *roundEnd) releaseChildren() {
 	p := r.partition
 	offset := r.job.Offset
 	for _, name := range r.children {
 		p.Table.RemoveChild(offset, name)
 	}
-	for _, heir := range r.heirs {
-		p.Table.SetNote(offset, jobtable.Heir(heir.Partition.StoredPlace(heir.Offset), true))
-		heir.Partition.Table.SetLink(heir.Offset, jobtable.Link{Parent: p.StoredPlace(offset)})
-		heir.Partition.MarkUnsaved()
+	for _, descendant := range r.indirect {
+		p.Table.SetNote(offset, jobtable.NewIndirectNote(descendant.Partition.StoredPlace(descendant.Offset), true))
+		descendant.Partition.Table.SetLink(descendant.Offset, jobtable.Link{Parent: p.StoredPlace(offset)})
+		descendant.Partition.MarkUnsaved()
 	}
 	r.totals.Children = 0
 	r.totals.OpenChildren = 0
-	r.totals.Heirs += int64(len(r.heirs))
+	r.totals.Indirect += int64(len(r.indirect))
 }

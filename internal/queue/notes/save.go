@@ -102,16 +102,16 @@ func (b *Book) Link(p *ledger.Partition, offset int64, link jobtable.Link) {
 	}
 }
 
-// LinkNextRound makes the record at round an heir of the job that has produced it. When that job finishes, it passes the heir on to its
-// own parent.
+// LinkNextRound makes the record at round an indirect descendant of the job that has produced it. When that job finishes, it
+// passes the round on to its own parent.
 func (b *Book) LinkNextRound(p *ledger.Partition, job *jobtable.Job, round ledger.Key) error {
 	totals, err := TotalsOf(p, job)
 	if err != nil {
 		return err
 	}
-	totals.Heirs++
-	heir := jobtable.Note{Kind: jobtable.HeirNote, Name: jobtable.HeirName(round.Partition.StoredPlace(round.Offset))}
-	if err := Set(p, job, totals, heir); err != nil {
+	totals.Indirect++
+	note := jobtable.Note{Kind: jobtable.IndirectNote, Name: jobtable.IndirectName(round.Partition.StoredPlace(round.Offset))}
+	if err := Set(p, job, totals, note); err != nil {
 		return err
 	}
 	b.Link(round.Partition, round.Offset, jobtable.Link{Parent: p.StoredPlace(job.Offset)})

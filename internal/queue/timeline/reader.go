@@ -51,7 +51,7 @@ func (r *Reader) Step(p *ledger.Partition) (isDone bool, err error) {
 	r.next.Kind = max(r.next.Kind, jobtable.ChildNote)
 	isDone = true
 	read := 0
-	scanErr := p.Table.ScanNotes(r.Offset, r.next, jobtable.HeirNote, func(kind jobtable.NoteKind, name, value []byte) (more bool) {
+	scanErr := p.Table.ScanNotes(r.Offset, r.next, jobtable.IndirectNote, func(kind jobtable.NoteKind, name, value []byte) (more bool) {
 		r.next = jobtable.Note{Kind: kind, Name: string(name)}
 		if read == 4*q.Limits.Chunk {
 			isDone = false
@@ -78,8 +78,8 @@ func (r *Reader) add(kind jobtable.NoteKind, name string, value []byte) (err err
 		child, err := jobtable.DecodeChild(value)
 		r.children.add(name, &child, r.WithValues)
 		return err
-	case jobtable.HeirNote:
-		at, err := jobtable.DecodeHeir(name)
+	case jobtable.IndirectNote:
+		at, err := jobtable.DecodeIndirect(name)
 		r.children.add("", &jobtable.Child{Place: at}, false)
 		return err
 	case jobtable.UndoNote, jobtable.UndoJobNote:

@@ -82,8 +82,8 @@ func (u *Unwinder) countUndos(top ledger.Key) (undos int64) {
 		at := jobs[i]
 		totals, _ := at.Partition.Table.NoteTotals(at.Offset)
 		undos += totals.Undos
-		for _, kind := range [...]jobtable.NoteKind{jobtable.ChildNote, jobtable.HeirNote} {
-			if totals.Children+totals.Heirs == 0 || len(jobs) == maxCountedJobs {
+		for _, kind := range [...]jobtable.NoteKind{jobtable.ChildNote, jobtable.IndirectNote} {
+			if totals.Children+totals.Indirect == 0 || len(jobs) == maxCountedJobs {
 				break
 			}
 			descendants, _ := at.Partition.Table.Notes(at.Offset, kind, "", maxCountedJobs-len(jobs))

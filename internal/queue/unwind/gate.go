@@ -92,12 +92,12 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 			return l, err
 		}
 		if link.Name == "" && !isUndo {
-			heir := jobtable.HeirName(at.Partition.StoredPlace(at.Offset))
-			_, isHeir, err := p.Table.Note(link.Parent.Offset, jobtable.HeirNote, heir)
+			name := jobtable.IndirectName(at.Partition.StoredPlace(at.Offset))
+			_, isIndirect, err := p.Table.Note(link.Parent.Offset, jobtable.IndirectNote, name)
 			if err != nil {
 				return l, err
 			}
-			isUndo = !isHeir
+			isUndo = !isIndirect
 		}
 		at = p.Key(link.Parent.Offset)
 		l.ancestors = append(l.ancestors, at)

@@ -53,7 +53,7 @@ func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Ord
 		if totals, err = notes.TotalsOf(p, &job); err == nil && isPinned {
 			err = notes.Set(p, &job, totals)
 		}
-		isNeeded = isPinned || totals.Children+totals.Heirs > 0
+		isNeeded = isPinned || totals.Children+totals.Indirect > 0
 	}
 	if isNeeded && err == nil && u.order(p, &job, order, reason) {
 		tally.Changes++
@@ -61,11 +61,12 @@ func (u *Unwinder) cancel(p *ledger.Partition, job jobtable.Job, order rules.Ord
 	return err
 }
 
-// visitDescendants visits the next chunk of an ending's children or heirs, and moves to the next stage when none is left.
+// visitDescendants visits the next chunk of an ending's children or indirect descendants, and moves to the next stage when none is
+// left.
 func (u *Unwinder) visitDescendants(p *ledger.Partition, e *jobtable.Ending) (result progress, err error) {
 	kind := jobtable.ChildNote
-	if e.Stage == jobtable.CancelHeirs || e.Stage == jobtable.AwaitHeirs {
-		kind = jobtable.HeirNote
+	if e.Stage == jobtable.CancelIndirect || e.Stage == jobtable.AwaitIndirect {
+		kind = jobtable.IndirectNote
 	}
 	next, err := p.Table.Notes(e.Offset, kind, e.Child, u.queue.Limits.Chunk)
 	if err != nil {

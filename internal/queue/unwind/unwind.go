@@ -128,7 +128,7 @@ func needsEarlyVerdict(p *ledger.Partition, job *jobtable.Job) bool {
 		return false
 	}
 	totals, _ := p.Table.NoteTotals(job.Offset) // neededOrder has read them
-	descendants := totals.Children + totals.Heirs
+	descendants := totals.Children + totals.Indirect
 	return 0 < descendants && descendants <= maxEarlyVerdicts
 }
 
@@ -139,7 +139,7 @@ func neededOrder(p *ledger.Partition, offset int64, order rules.Order) (_ rules.
 	switch {
 	case err != nil:
 		return order, true
-	case totals.Children+totals.Heirs == 0:
+	case totals.Children+totals.Indirect == 0:
 		order.IsTree = order.IsTree && !order.SkipsUndo // an ending that only drops undos must not hold the id
 		return order, totals.Undos > 0
 	}
@@ -261,7 +261,7 @@ func (u *Unwinder) Advance(p *ledger.Partition) (worked bool, err error) {
 	}
 
 	u.queue.Spend(ledger.JobCost)
-	if needsRecheck && e.Stage == jobtable.AwaitHeirs {
+	if needsRecheck && e.Stage == jobtable.AwaitIndirect {
 		e.Child = "" // one that has ended may have left others
 	}
 	result, err := u.step(p, &e)
@@ -298,7 +298,7 @@ func (u *Unwinder) step(p *ledger.Partition, e *jobtable.Ending) (progress, erro
 		return waits, nil
 	case isCancellable(&job) && (e.IsTree || !job.MayStillSucceed()):
 		return goesOn, u.cancel(p, job, orderOf(e), e.Reason)
-	case e.Stage <= jobtable.CancelHeirs:
+	case e.Stage <= jobtable.CancelIndirect:
 		return u.visitDescendants(p, e)
 	case job.State != jobtable.Finished:
 		return waits, nil

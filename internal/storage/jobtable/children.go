@@ -44,24 +44,24 @@ func DecodeChild(v []byte) (Child, error) {
 	return c, nil
 }
 
-// HeirName returns the name of the HeirNote for the job at a place.
-func HeirName(at Place) string { return string(at.appendTo(nil)) }
+// IndirectName returns the name of the IndirectNote for the job at a place.
+func IndirectName(at Place) string { return string(at.appendTo(nil)) }
 
-// Heir returns the HeirNote for the job at a place; see HandsOverUndos.
-func Heir(at Place, handsOverUndos bool) Note {
-	n := Note{Kind: HeirNote, Name: HeirName(at)}
+// NewIndirectNote returns the IndirectNote for the job at a place; see HandsOverUndos.
+func NewIndirectNote(at Place, handsOverUndos bool) Note {
+	n := Note{Kind: IndirectNote, Name: IndirectName(at)}
 	if handsOverUndos {
 		n.Value = []byte{1}
 	}
 	return n
 }
 
-// HandsOverUndos reports whether the job that this ChildNote or HeirNote names passes its undos to the note's owner if it
-// succeeds. A child always does. An heir does if its parent was a job that has passed its own undos on.
+// HandsOverUndos reports whether the job that this ChildNote or IndirectNote names passes its undos to the note's owner if it
+// succeeds. A child always does. An indirect descendant does if its parent was a job that has passed its own undos on.
 func (n *Note) HandsOverUndos() bool { return n.Kind == ChildNote || len(n.Value) > 0 }
 
-// DecodeHeir reverses HeirName.
-func DecodeHeir(name string) (Place, error) {
+// DecodeIndirect reverses IndirectName.
+func DecodeIndirect(name string) (Place, error) {
 	r := reader{rest: []byte(name)}
 	at := r.place()
 	if r.failed {
@@ -73,7 +73,7 @@ func DecodeHeir(name string) (Place, error) {
 // Link points from a child to its parent. It is stored under the child's offset, before the queue reads the child's record.
 type Link struct {
 	Parent Place
-	Name   string // of the parent's ChildNote; "": the parent has a HeirNote or an UndoJobNote
+	Name   string // of the parent's ChildNote; "": the parent has an IndirectNote or an UndoJobNote
 }
 
 // SetLink gives the job at an offset a parent.

@@ -149,12 +149,12 @@ func storeOfAnEnding(t testing.TB) *fakeStore {
 	ending := Ending{
 		Offset: 1, ID: "i", Reason: "r", IsTree: true, Call: 2, Stage: RunUndos, Child: "c", End: End{WasCancelled, []byte("v")},
 	}
-	table.SetNoteTotals(1, NoteTotals{Order: 1, Events: 2, Undos: 3, Heirs: 4, Deadline: 5, HandedOrder: 6})
+	table.SetNoteTotals(1, NoteTotals{Order: 1, Events: 2, Undos: 3, Indirect: 4, Deadline: 5, HandedOrder: 6})
 	table.SetNote(1, Note{CallNote, "a", call.Encode()})
 	table.SetEvent(1, 2, &child)
 	table.SetUndo(1, &undo)
 	table.SetNote(1, Note{UndoJobNote, undo.NoteName(), undoJob.Encode()})
-	table.SetNote(1, Note{HeirNote, HeirName(place), nil})
+	table.SetNote(1, Note{IndirectNote, IndirectName(place), nil})
 	table.SetEnding(&ending)
 	table.AddDeadline(Timer{Time: 5, Of: 1})
 	table.SetWindow(-1, Window{End: 2, Starts: 3})
@@ -275,7 +275,7 @@ func TestStoredKeysOfAnEnding(t *testing.T) {
 			kit.Check(t, CheckKey(partition, unhex(key), []byte(stored)))
 		}
 	}
-	kit.Eq(t, "stages", []EndingStage{CancelChildren, CancelHeirs, AwaitChildren, AwaitHeirs, RunUndos}, []EndingStage{0, 1, 2, 3, 4})
+	kit.Eq(t, "stages", []EndingStage{CancelChildren, CancelIndirect, AwaitChildren, AwaitIndirect, RunUndos}, []EndingStage{0, 1, 2, 3, 4})
 }
 
 // earlierStore is a table as release 3 has stored it. The offsets 0 to 2 are scheduled, the outer ones with key 1. Offset 3
@@ -367,44 +367,44 @@ func TestCheckKeyRefusesDamage(t *testing.T) {
 		partition  int32
 		key, value string
 	}{
-		"short entry":               {0, job[:16], ""},
-		"short job":                 {0, job, "010000 00000000000000"},
-		"finished job":              {0, job, "000000 0000000000000000"},
-		"accepted job":              {0, job, "0b0000 0000000000000000"},
-		"span that begins below 0":  {0, job, "810000 08 00 0000000000000000"},
-		"negative attempts":         {0, job, "010000 0100000000000000"},
-		"id beyond the value":       {0, job, "010000 0000000000000004 61"},
-		"short key queue":           {0, keyQueueKey(1), "0202"},
-		"half a transaction":        {0, Entry{}.key(Arrivals), "000000 02"},
-		"half of the later totals":  {0, noteKey(1, noteTotals, ""), "02040608 0a0c"},
-		"signal that is read twice": {0, noteKey(1, signalFactsNote, "a"), "02 04 00"},
-		"child without an end":      {0, noteKey(1, childFactsNote, "a"), "02"},
-		"successor without an id":   {0, noteKey(tableNotes, successorNote, numberName(1)), "00 00"},
-		"short successor":           {0, noteKey(tableNotes, successorNote, "a"), "00 00 0269"},
-		"short overdue job":         {0, noteKey(tableNotes, overdueNote, numberName(1, 2)), ""},
-		"half of the last totals":   {0, noteKey(1, noteTotals, ""), "02040608 0a0c0e 0204"},
-		"event with a new flag":     {0, noteKey(1, SlotNote, numberName(0)), "20 00000000000000 000000000000"},
-		"event without its place":   {0, noteKey(1, CallNote, "a"), "08 00000000000000 000000000000"},
-		"undo without an order":     {0, noteKey(1, UndoNote, "a"), "01 00 00 00 00"},
-		"undo with half a header":   {0, noteKey(1, UndoNote, numberName(1)), "01 00 00 00 00 0268"},
-		"undo job without a place":  {0, noteKey(1, UndoJobNote, numberName(1)), "0261"},
-		"round without a value":     {0, noteKey(1, roundNote, ""), "0254"},
-		"heir without a place":      {0, noteKey(1, HeirNote, "a"), ""},
-		"ending in no stage":        {0, noteKey(tableNotes, endingList, numberName(1)), "00 00 00 0a 00 00 00 00"},
-		"short deadline":            {0, noteKey(tableNotes, deadlineList, numberName(1)), ""},
-		"window that ends before 0": {0, noteKey(tableNotes, windowNote, numberName(1)), "01 02"},
-		"half a timeline":           {0, timelineKey(1), "00 0000"},
-		"short mailbox":             {AllPartitions, string(kindMailbox) + "a", "02 02"},
-		"short box":                 {AllPartitions, boxKey(&Mailbox{}, "a"), "02 02"},
-		"message without a number":  {AllPartitions, messagePrefix(&Mailbox{}, "a"), "02"},
-		"short start":               {AllPartitions, new(MessageStart).Key(), "02 00 0262"},
-		"short due start":           {AllPartitions, string(kindDueStart) + "a", "02"},
-		"short dropped message":     {AllPartitions, string(kindDroppedMessage) + "a", ""},
-		"key without a time":        {AllPartitions, SendKey{}.key(), ""},
-		"owner in no list":          {AllPartitions, ownerKey("a"), "0000 0000 0200"},
-		"unknown change":            {AllPartitions, deltaKey(0), "0000"},
-		"entry of a job's index":    {AllPartitions, deltaKey(0), "08 00 12 00 00"},
-		"change to no state":        {AllPartitions, deltaKey(0), "02 00 00 00 01 12 00"},
+		"short entry":                {0, job[:16], ""},
+		"short job":                  {0, job, "010000 00000000000000"},
+		"finished job":               {0, job, "000000 0000000000000000"},
+		"accepted job":               {0, job, "0b0000 0000000000000000"},
+		"span that begins below 0":   {0, job, "810000 08 00 0000000000000000"},
+		"negative attempts":          {0, job, "010000 0100000000000000"},
+		"id beyond the value":        {0, job, "010000 0000000000000004 61"},
+		"short key queue":            {0, keyQueueKey(1), "0202"},
+		"half a transaction":         {0, Entry{}.key(Arrivals), "000000 02"},
+		"half of the later totals":   {0, noteKey(1, noteTotals, ""), "02040608 0a0c"},
+		"signal that is read twice":  {0, noteKey(1, signalFactsNote, "a"), "02 04 00"},
+		"child without an end":       {0, noteKey(1, childFactsNote, "a"), "02"},
+		"successor without an id":    {0, noteKey(tableNotes, successorNote, numberName(1)), "00 00"},
+		"short successor":            {0, noteKey(tableNotes, successorNote, "a"), "00 00 0269"},
+		"short overdue job":          {0, noteKey(tableNotes, overdueNote, numberName(1, 2)), ""},
+		"half of the last totals":    {0, noteKey(1, noteTotals, ""), "02040608 0a0c0e 0204"},
+		"event with a new flag":      {0, noteKey(1, SlotNote, numberName(0)), "20 00000000000000 000000000000"},
+		"event without its place":    {0, noteKey(1, CallNote, "a"), "08 00000000000000 000000000000"},
+		"undo without an order":      {0, noteKey(1, UndoNote, "a"), "01 00 00 00 00"},
+		"undo with half a header":    {0, noteKey(1, UndoNote, numberName(1)), "01 00 00 00 00 0268"},
+		"undo job without a place":   {0, noteKey(1, UndoJobNote, numberName(1)), "0261"},
+		"round without a value":      {0, noteKey(1, roundNote, ""), "0254"},
+		"descendant without a place": {0, noteKey(1, IndirectNote, "a"), ""},
+		"ending in no stage":         {0, noteKey(tableNotes, endingList, numberName(1)), "00 00 00 0a 00 00 00 00"},
+		"short deadline":             {0, noteKey(tableNotes, deadlineList, numberName(1)), ""},
+		"window that ends before 0":  {0, noteKey(tableNotes, windowNote, numberName(1)), "01 02"},
+		"half a timeline":            {0, timelineKey(1), "00 0000"},
+		"short mailbox":              {AllPartitions, string(kindMailbox) + "a", "02 02"},
+		"short box":                  {AllPartitions, boxKey(&Mailbox{}, "a"), "02 02"},
+		"message without a number":   {AllPartitions, messagePrefix(&Mailbox{}, "a"), "02"},
+		"short start":                {AllPartitions, new(MessageStart).Key(), "02 00 0262"},
+		"short due start":            {AllPartitions, string(kindDueStart) + "a", "02"},
+		"short dropped message":      {AllPartitions, string(kindDroppedMessage) + "a", ""},
+		"key without a time":         {AllPartitions, SendKey{}.key(), ""},
+		"owner in no list":           {AllPartitions, ownerKey("a"), "0000 0000 0200"},
+		"unknown change":             {AllPartitions, deltaKey(0), "0000"},
+		"entry of a job's index":     {AllPartitions, deltaKey(0), "08 00 12 00 00"},
+		"change to no state":         {AllPartitions, deltaKey(0), "02 00 00 00 01 12 00"},
 	} {
 		wantCorrupt(t, name, CheckKey(c.partition, []byte(c.key), unhex(c.value)))
 	}

@@ -28,9 +28,9 @@ type EndingStage uint8
 // The stages, in their order.
 const (
 	CancelChildren EndingStage = iota
-	CancelHeirs
+	CancelIndirect
 	AwaitChildren
-	AwaitHeirs
+	AwaitIndirect
 	RunUndos
 )
 

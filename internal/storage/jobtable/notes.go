@@ -30,9 +30,9 @@ const (
 	// UndoNote holds an Undo, and UndoJobNote an UndoJob.
 	UndoNote    NoteKind = 10
 	UndoJobNote NoteKind = 11
-	// HeirNote lists an heir: a descendant that is not a child, such as a child's next round. The note's name is the heir's
-	// place. See HandsOverUndos.
-	HeirNote NoteKind = 12
+	// IndirectNote lists an indirect descendant: one that is not a child, such as a child's next round. The note's name is that
+	// job's place. See HandsOverUndos.
+	IndirectNote NoteKind = 12
 
 	// Release 5 does not know the kinds from here on, and treats them in the same way.
 	verdictNote NoteKind = 13
@@ -210,13 +210,13 @@ type NoteTotals struct {
 	Order       int64 // of its last Event or Undo
 	Events      int64 // that have been given a slot
 	Undos       int64
-	Heirs       int64 // that it has ever had
+	Indirect    int64 // the indirect descendants that it has ever had
 	Deadline    int64 // see AddDeadline; 0: none
 	HandedOrder int64 // the Order that its next undo gets in its parent; 0: it has handed over none
 }
 
-// HasUndosOrDescendants reports whether the job has undos, or has ever had a child or an heir.
-func (n *NoteTotals) HasUndosOrDescendants() bool { return n.Undos+n.Children+n.Heirs > 0 }
+// HasUndosOrDescendants reports whether the job has undos, or has ever had a descendant.
+func (n *NoteTotals) HasUndosOrDescendants() bool { return n.Undos+n.Children+n.Indirect > 0 }
 
 // NoteTotals returns the totals of the job at an offset, or the zero value for a job without notes.
 func (t *Table) NoteTotals(offset int64) (NoteTotals, error) {
@@ -233,17 +233,17 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 		totals, err = decodeNoteTotals(value)
 		return err
 	})
-	if found && err == nil && totals.Order == 0 && totals.Heirs == 0 && totals.Deadline == 0 {
+	if found && err == nil && totals.Order == 0 && totals.Indirect == 0 && totals.Deadline == 0 {
 		err = t.recount(offset, &totals)
 	}
 	return totals, found && err == nil, err
 }
 
-// recount restores Events, Undos and Heirs by counting the job's notes, since a keeper of release 4 may have dropped them from
+// recount restores Events, Undos and Indirect by counting the job's notes, since a keeper of release 4 may have dropped them from
 // the totals. Without them, a cancel would lose undos.
 func (t *Table) recount(offset int64, totals *NoteTotals) error {
-	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, HeirNote: &totals.Heirs}
-	return t.ScanNotes(offset, Note{Kind: SlotNote}, HeirNote, func(kind NoteKind, _, _ []byte) (more bool) {
+	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, IndirectNote: &totals.Indirect}
+	return t.ScanNotes(offset, Note{Kind: SlotNote}, IndirectNote, func(kind NoteKind, _, _ []byte) (more bool) {
 		if count := counts[kind]; count != nil {
 			*count++
 		}
@@ -266,12 +266,12 @@ func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
 		t.totalsInWork[offset] = n
 	}
 	v := appendVarints(make([]byte, 0, 32), n.Notes+n.Continued*RoundUnit, n.Bytes, n.Children, n.OpenChildren)
-	hasLastPart := n.Order != 0 || n.Heirs != 0 || n.Deadline != 0
+	hasLastPart := n.Order != 0 || n.Indirect != 0 || n.Deadline != 0
 	if hasLastPart || n.Reached != 0 || n.HurriedAt != 0 {
 		v = appendVarints(v, n.Reached, n.RevivedAt, n.HurriedAt)
 	}
 	if hasLastPart {
-		v = appendVarints(v, n.Order, n.Events, n.Undos, n.Heirs, n.Deadline, n.HandedOrder)
+		v = appendVarints(v, n.Order, n.Events, n.Undos, n.Indirect, n.Deadline, n.HandedOrder)
 	}
 	t.setKey(noteKey(offset, noteTotals, ""), v)
 }
@@ -287,7 +287,7 @@ func decodeNoteTotals(v []byte) (NoteTotals, error) {
 		totals.HurriedAt = r.number()
 	}
 	if len(r.rest) > 0 {
-		for _, field := range [...]*int64{&totals.Order, &totals.Events, &totals.Undos, &totals.Heirs, &totals.Deadline, &totals.HandedOrder} {
+		for _, field := range [...]*int64{&totals.Order, &totals.Events, &totals.Undos, &totals.Indirect, &totals.Deadline, &totals.HandedOrder} {
 			*field = r.upTo(math.MaxInt64 - 1)
 		}
 	}
@@ -321,8 +321,8 @@ func checkNote(key, value []byte) (err error) {
 		_, err = DecodeUndo(Note{Name: name, Value: value})
 	case UndoJobNote:
 		_, err = DecodeUndoJob(value)
-	case HeirNote:
-		_, err = DecodeHeir(name)
+	case IndirectNote:
+		_, err = DecodeIndirect(name)
 	case verdictNote:
 		_, err = decodeVerdict(value)
 	case roundNote:

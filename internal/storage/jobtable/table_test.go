@@ -202,8 +202,8 @@ func TestTotalsThatAnOlderKeeperHasWrittenAreCountedAgain(t *testing.T) {
 	_, table := openOne(t, newFakeStore(), DefaultLimits)
 	table.SetUndo(7, &Undo{Order: 1})
 	table.SetUndo(7, &Undo{Order: 2})
-	table.SetNote(7, Note{Kind: HeirNote, Name: HeirName(Place{})})
+	table.SetNote(7, Note{Kind: IndirectNote, Name: IndirectName(Place{})})
 	table.SetEvent(7, 0, &Event{})
 	table.SetNoteTotals(7, NoteTotals{Notes: 3})
-	kit.Eq(t, "totals", kit.Must(table.NoteTotals(7))(t), NoteTotals{Notes: 3, Events: 1, Undos: 2, Heirs: 1})
+	kit.Eq(t, "totals", kit.Must(table.NoteTotals(7))(t), NoteTotals{Notes: 3, Events: 1, Undos: 2, Indirect: 1})
 }

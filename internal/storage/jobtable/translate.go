@@ -237,9 +237,9 @@ func (t *tableTranslation) translatePlace(note *Note) {
 		job, _ := DecodeUndoJob(note.Value)
 		job.Place = t.Place(job.Place)
 		note.Value = job.Encode()
-	case HeirNote:
-		heir, _ := DecodeHeir(note.Name)
-		note.Name = HeirName(t.Place(heir))
+	case IndirectNote:
+		descendant, _ := DecodeIndirect(note.Name)
+		note.Name = IndirectName(t.Place(descendant))
 	}
 }
 
@@ -252,7 +252,7 @@ func (t *tableTranslation) addTableNote(note Note) {
 	case endingList:
 		ending, _ := decodeEnding(note.Name, note.Value)
 		ending.Offset = t.offsets.Of(ending.Offset)
-		if ending.Stage == CancelHeirs { // their names change
+		if ending.Stage == CancelIndirect { // their names change
 			ending.Child = ""
 		}
 		t.to.SetEnding(&ending)

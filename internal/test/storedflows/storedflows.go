@@ -185,7 +185,7 @@ func (p *program) awaitJob(id string, state stream.JobState, text string) stream
 }
 
 // Fill leaves the queues "flows" and "calls", and closes them. They have unread mail with a key, a rewound step, undos, an ending that
-// waits for a dead undo, an heir, a deadline, a kept timeline and a window of a rate.
+// waits for a dead undo, an indirect descendant, a deadline, a kept timeline and a window of a rate.
 func Fill(t *testing.T, c stream.Client) {
 	p, stop := start(t, c, true)
 	defer stop()
