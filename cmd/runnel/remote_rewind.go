@@ -112,5 +112,5 @@ func (a *app) rewind(store remote.Store, at time.Time, workDir string) (err erro
 		return err
 	}
 	r := map[string]string{"time": formatTime(restored.Time), "undo": formatTime(undo)}
-	return a.out.result(r, "the copy goes on from its state of %s; to undo that, rewind to %s", r["time"], r["undo"])
+	return a.out.result(r, "the copy continues from its state of %s; to undo that, rewind to %s", r["time"], r["undo"])
 }

@@ -39,7 +39,7 @@ func (f *forwardFlags) addFlags(c *cobra.Command) {
 	namesFlag(c, &f.options.Topics, "forward-topic", "the `names` of the topics to send")
 	nameFlag(c, &f.options.Name, "forward-name", "the `name` of the group that stores the progress (default "+defaultForwardName+")")
 	compressionFlag(c, &f.options.Compression, "forward-compression")
-	c.Flags().BoolVar(&f.options.SkipCorrupt, "forward-skip-corrupt", false, "give up records that are damaged in DIR, count them, and go on")
+	c.Flags().BoolVar(&f.options.SkipCorrupt, "forward-skip-corrupt", false, "give up records that are damaged in DIR, count them, and continue")
 }
 
 func (f *forwardFlags) isOn() bool { return len(f.target.seeds) > 0 }

@@ -135,9 +135,9 @@ func repairCommand(a *app) *cobra.Command {
 			case s.lostStates > 0 && !apply:
 				return s.withDamage(nil, "nothing was changed; --apply repairs the files, and then says whether state is lost")
 			case s.lostStates > 0 && s.Actions == 0:
-				return a.out.textf("The files need no repair, but state is lost: mend it as described above.")
+				return a.out.textf("The files need no repair, but state is lost: recover it as described above.")
 			case s.lostStates > 0:
-				return a.out.textf("Repaired, but state is lost: mend it as described above. The old files and a report are in %s.", s.Kept)
+				return a.out.textf("Repaired, but state is lost: recover it as described above. The old files and a report are in %s.", s.Kept)
 			case s.Actions == 0:
 				return a.out.textf("Nothing to repair.")
 			case apply:

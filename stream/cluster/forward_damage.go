@@ -44,7 +44,7 @@ func (f *forwarder) skipDamage(ctx context.Context, tp stream.TopicPartition, ca
 	case !isDamage || damage.From < 0 || damage.To <= damage.From:
 		return fmt.Errorf("%w; %s", cause, byRepair)
 	case !f.options.SkipCorrupt:
-		return fmt.Errorf("%w; to go on without those records, set ForwardOptions.SkipCorrupt (--forward-skip-corrupt), or %s", cause, byRepair)
+		return fmt.Errorf("%w; to continue without those records, set ForwardOptions.SkipCorrupt (--forward-skip-corrupt), or %s", cause, byRepair)
 	}
 	span := damagedSpan{tp, damage.From, damage.To}
 	if span == f.lastSkipped {

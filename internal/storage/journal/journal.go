@@ -226,7 +226,7 @@ func (j *Journal) Renew(syncTargets func() error) error {
 	removed := j.mu.resets > resets
 	j.mu.Unlock()
 	if !removed {
-		return fmt.Errorf("%w: the journal cannot be removed yet; the engine's log has the cause", kafka.ErrStorage)
+		return fmt.Errorf("%w: the journal cannot be removed yet; the engine has logged the cause", kafka.ErrStorage)
 	}
 	return j.o.Dir.FS.SyncDir(j.o.Dir.Path)
 }

@@ -275,7 +275,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
 	}
 	if passedSteps > 0 {
-		o.Notef("%s had gone on after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
+		o.Notef("%s had continued after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
 	}
 	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
 		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)

@@ -233,7 +233,7 @@ func (r *repair) run(ctx context.Context) (applyFunc, error) {
 		if job.needsStepRetry() {
 			r.effectf("Nor does the step that it has died of, so it is likely to die again. Retry the step instead.")
 		} else if call := job.lastCall(); job.HasDiedOfStep() && call != nil && call.Outcome != jobtable.OutcomeFailed {
-			r.effectf("If the handler had gone on after the step that it has died of, that does not run again either. Then retry the step instead.")
+			r.effectf("If the handler had continued after the step that it has died of, that does not run again either. Then retry the step instead.")
 		}
 		r.warnOfLateUndosAfterRun(ctx)
 		r.offerDescendants(ctx)
@@ -312,7 +312,7 @@ func (r *repair) signal(ctx context.Context) (applyFunc, error) {
 	case r.job.hasAwait(name, jobtable.OutcomeTimedOut):
 		return nil, refusal("the job has given up waiting for the signal %s; first run it again from there", quoted(name))
 	case r.job.hasAwait(name, jobtable.OutcomeWaiting):
-		r.effectf("The job waits for the signal %s, and goes on with its value.", quoted(name))
+		r.effectf("The job waits for the signal %s, and continues with its value.", quoted(name))
 	default:
 		r.effectf("The job keeps the signal until it asks for one of that name.")
 	}
@@ -334,7 +334,7 @@ func (r *repair) send(ctx context.Context) (applyFunc, error) {
 		return nil, err
 	}
 	if call := r.job.waitingCall(); call != nil && call.Kind == callnote.Receive && call.Box == r.req.Name {
-		r.effectf("The job waits for a message in the box %s, and goes on with its value.", quoted(call.Box))
+		r.effectf("The job waits for a message in the box %s, and continues with its value.", quoted(call.Box))
 	} else {
 		r.effectf("The message stays in its box until the job, or its next round, reads from there.")
 	}
@@ -408,7 +408,7 @@ func (r *repair) endSleep(ctx context.Context) (applyFunc, error) {
 	if name == "" {
 		return nil, refusal("the job is not in a sleep")
 	}
-	r.effectf("The sleep %s ends now, and the job goes on with what follows it.", quoted(name))
+	r.effectf("The sleep %s ends now, and the job continues with what follows it.", quoted(name))
 	r.noteIfDead()
 	r.noteWhenItRuns()
 	_, apply, err := r.edit(ctx, operator.EndSleep, name)

@@ -35,7 +35,7 @@ func (r *repair) retryStep(ctx context.Context) (applyFunc, error) {
 		return apply, err
 	}
 	steps := textsOf(retried)
-	r.effectf("The step %s gets new attempts with its old token, and the job goes on.", quoted(steps[0]))
+	r.effectf("The step %s gets new attempts with its old token, and the job continues.", quoted(steps[0]))
 	if len(steps) > 1 {
 		r.effectf("So do these failed steps: %s.", listedUpTo(maxListedSteps, steps[1:]))
 	}
@@ -43,7 +43,7 @@ func (r *repair) retryStep(ctx context.Context) (applyFunc, error) {
 	later, isCut := r.job.callsAfter(steps[0])
 	later = slices.DeleteFunc(later, func(name Text) bool { return slices.Contains(steps, name) })
 	if len(later) > 0 {
-		r.effectf("Since that step failed, the job has gone on with %s: %s. None of this is repeated or reversed.",
+		r.effectf("Since that step failed, the job has continued with %s: %s. None of this is repeated or reversed.",
 			count(len(later), "call"), listedUpTo(maxListedSteps, later))
 		r.effectf("If one of them has taken the place of the failed step, both will have had their effects.")
 	}

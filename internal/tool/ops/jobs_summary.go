@@ -135,12 +135,12 @@ func (s summarizer) retrying(job *tracedJob) Sentence {
 	step := job.last(callnote.Step, jobtable.OutcomeWaiting)
 	switch attempt := job.last(jobtable.EventAttempt); {
 	case step != nil && step.Error == "":
-		return say("has put off the step ").name(step.Name).words(", and goes on" + s.ahead(job.Due))
+		return say("has put off the step ").name(step.Name).words(", and continues" + s.ahead(job.Due))
 	case step != nil:
 		rest := fmt.Sprintf(" again%s, after %s", s.ahead(job.Due), count(step.Count, "failed attempt"))
 		return say("tries the step ").name(step.Name).words(rest).failure(step.Error)
 	case attempt != nil && attempt.Outcome == jobtable.OutcomeSnoozed:
-		return say("has put itself off, and goes on" + s.ahead(job.Due))
+		return say("has put itself off, and continues" + s.ahead(job.Due))
 	}
 	return say(fmt.Sprintf("tries again%s, after %s", s.ahead(job.Due), count(job.Attempts, "failed attempt"))).failure(job.lastError())
 }

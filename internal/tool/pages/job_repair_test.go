@@ -191,7 +191,7 @@ func TestRetryOfAStepNamesWhatHasRunSince(t *testing.T) {
 		s.sees(order+"&change=run", "Retry the step instead.")
 		s.sees(order+"&change=rewind&name=broken", `"broken", "mail", "book". That is 3 steps.`)
 		question := s.linkTo(order, "Retry the step")
-		s.sees(question, `The step "broken" gets new attempts with its old token`, `gone on with 2 calls: "mail", "book".`)
+		s.sees(question, `The step "broken" gets new attempts with its old token`, `continued with 2 calls: "mail", "book".`)
 		kit.Eq(s.t, "it names a step that has succeeded in its last attempt", strings.Contains(s.get(question), "quote"), false)
 		kit.Contains(s.t, s.confirm(question), "tries the step again", "change broken step retried")
 		s.requireCalls("quote", "broken", "mail", "book", "broken")
@@ -306,7 +306,7 @@ func TestRunNowSaysThatItDoesNotRetryAPassedStep(t *testing.T) {
 		var notes noteList
 		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), ops.InProgram(s.client, &notes), ops.JobRequest{Group: "q", ID: "payroll"},
 			func(ops.JobsChanged) error { return nil }))
-		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job had gone on after the step", "retry-step")
+		kit.Contains(s.t, strings.Join(notes, " "), "1 dead job had continued after the step", "retry-step")
 	})
 }
 
