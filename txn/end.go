@@ -407,6 +407,9 @@ func sameRecord(a, b meta.Txn) bool {
 	return bytes.Equal(x, y)
 }
 
+// abortRetryDelay is the least time after which onTimeout tries again if the store has failed.
+const abortRetryDelay = time.Second
+
 // onTimeout aborts a transaction that has timed out. The producer learns of it at its next call.
 func (t *txn) onTimeout() {
 	_ = t.exclusive(context.Background(), func() error {
@@ -427,7 +430,7 @@ func (t *txn) onTimeout() {
 			err = t.end(context.Background(), false, true)
 		}
 		if err != nil {
-			left = max(left, time.Second)
+			left = max(left, abortRetryDelay)
 		}
 		if left > 0 && !errors.Is(err, kafka.ErrClosed) {
 			t.options.Wheel.Schedule(&t.timeoutTimer, left)

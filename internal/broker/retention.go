@@ -16,6 +16,13 @@ import (
 // maxRetentionInterval bounds the time between two checks of a partition: records may already be old when appended.
 const maxRetentionInterval = 5 * time.Minute
 
+// clockRecheckAfter is how far the wall clock may advance within a round of retention before it is checked for a jump again.
+const clockRecheckAfter = time.Minute
+
+// jumpRemovalParts slows retention while the clock is in doubt: in each jumpRemovalInterval, only one of this many parts of a log's
+// segments may be removed because of the jump.
+const jumpRemovalParts = 10
+
 // loadClock restores the jump detector's state from the previous run.
 func (c *cleaner) loadClock(now int64) {
 	if err := c.b.beginCall(); err != nil {
@@ -55,7 +62,7 @@ func (c *cleaner) applyRetention(topics []*Topic) bool {
 	var skew time.Duration
 	again := c.forEachPartition(topics, (*topicConfig).hasRetentionChecks, func(p *Partition) {
 		now := c.b.clock.millis() // read again: earlier partitions may have taken long
-		mayHaveJumped := kafka.Elapsed(c.clock.Wall, now) > time.Minute
+		mayHaveJumped := kafka.Elapsed(c.clock.Wall, now) > clockRecheckAfter
 		if !looked || mayHaveJumped {
 			looked, skew = true, c.checkClock(now)
 		}
@@ -125,7 +132,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 		p.clean.lastJumpRemoval = time.Now()
 	}
 	if skew > 0 && time.Since(p.clean.lastJumpRemoval) >= jumpRemovalInterval {
-		r.Most = (f.l.Segments() + 9) / 10
+		r.Most = (f.l.Segments() + jumpRemovalParts - 1) / jumpRemovalParts // rounded up, so that a short log shrinks too
 		r.KeepBeforeJump = c.seenJump != 0 && !c.isDiskNearlyFull()
 		p.clean.lastJumpRemoval = time.Now()
 	}

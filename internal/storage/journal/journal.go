@@ -23,6 +23,8 @@ const (
 	// MaxFileBytes bounds each of the two files. So does a sixty-fourth of the file system.
 	MaxFileBytes = 32 << 20
 
+	// diskParts bounds each file on a small file system, of which it takes at most one part in this many.
+	diskParts = 64
 	// maxSyncGroup bounds the bytes of a sync group, and so the memory.
 	maxSyncGroup = 4 << 20
 	// minGeneration is how many bytes a file gets before the journal switches to the other file.
@@ -103,7 +105,7 @@ func New(o Options, leftOver bool) *Journal {
 	if j.fileBytes == 0 {
 		j.fileBytes = MaxFileBytes
 		if _, total, err := o.Dir.FS.Free(o.Dir.Path); err == nil {
-			j.fileBytes = min(MaxFileBytes, total/64)
+			j.fileBytes = min(MaxFileBytes, total/diskParts)
 		}
 	}
 	j.reset()
