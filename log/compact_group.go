@@ -79,6 +79,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		c.sources = append(c.sources, s.name(suffixLog))
 		c.size += s.sealedSize.Load()
 	}
+	// A merge always needs a new file. A single segment gets one only when the first of its batches changes.
 	if len(group) > 1 {
 		err = c.createFile()
 	}
@@ -86,6 +87,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		err = c.run(group)
 	}
 	if c.f == nil {
+		// No file was created, so there is nothing to swap in or to remove.
 		return err
 	}
 	needsSync := err == nil
@@ -244,6 +246,7 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	if err != nil {
 		return err
 	}
+	// A batch without records is dropped, unless its header is still needed to recognize a retry of its producer.
 	gone := filler || (out.Count() == 0 && !c.p.mayBeRepeated(b))
 	// A lone filler is rewritten unchanged.
 	if kept >= 0 || (gone && !filler) || (filler && c.gap < b.BaseOffset()) {
@@ -325,6 +328,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 	}
 	for _, s := range group {
 		if !l.segments.Load().has(s) {
+			// A source has been removed meanwhile, as by retention. The new segment must not bring its records back.
 			return errMoved
 		}
 	}
@@ -334,6 +338,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 		}
 	}
 	fsys, dir := l.o.FS, l.o.Dir
+	// Retention uses the modification time if the timestamps are implausible, so the new segment keeps that of its newest source.
 	info, err := fsys.Stat(group[len(group)-1].name(suffixLog))
 	if err != nil {
 		return err
@@ -377,6 +382,7 @@ func (l *Log) swap(group []*segment, t *segment, ready func() error) error {
 // finishSwap replaces the segments with these bases by the .swap file of the first.
 func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 	first := bases[0]
+	// The name .swap must be durable before a source is removed, since recovery does not use a file that is still called .cleaned.
 	if !sabotage.On(sabotage.DirSyncFirst) {
 		if err := fsys.SyncDir(dir); err != nil {
 			return err
@@ -392,6 +398,8 @@ func finishSwap(fsys vfs.FS, dir string, bases []int64) error {
 			}
 		}
 	}
+	// The removals must be durable before the rename. Otherwise a crash could leave old segments and indexes beside the new segment,
+	// and no .swap from which recovery would know to remove them.
 	if err := fsys.SyncDir(dir); err != nil {
 		return err
 	}

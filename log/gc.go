@@ -119,6 +119,7 @@ func (l *Log) rollForGC(needed Needed) error {
 
 // confirmGC calls GC.Confirm for permission to remove the unneeded records in [from, to), and then raises the GC watermark.
 func (l *Log) confirmGC(s GC, from, to int64) error {
+	// Every offset from Needed.from on stays, so the watermark need not pass it.
 	to = min(to, s.Needed.from)
 	if err := s.Confirm(from, to); err != nil {
 		return err

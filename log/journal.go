@@ -78,6 +78,7 @@ func (l *Log) WaitDurable(ctx context.Context, upto int64) error {
 			return kafka.ContextError(ctx)
 		}
 	}
+	// The journal has not made the records durable, so the segment needs its own sync, unless one has covered them meanwhile.
 	if l.durable.Load() >= upto {
 		return nil
 	}
@@ -93,6 +94,7 @@ func (l *Log) Stage(upto int64) bool {
 	}
 	group := l.stage(upto)
 	if group == nil {
+		// stage also returns nil if a sync has covered the records meanwhile.
 		return l.durable.Load() >= upto
 	}
 	return !group.Failed()
@@ -133,6 +135,7 @@ func (l *Log) unstagedRange(s *segment) (from, to int64, ok bool) {
 	}
 	from = s.syncedSize.Load()
 	if from < 0 {
+		// Between recovery and the first sync, it is unknown where the unsynced bytes begin.
 		return 0, 0, false
 	}
 	if l.staging.mu.segment == s {
@@ -315,6 +318,7 @@ func FindJournalled(fsys vfs.FS, dir string, t journal.Target, assumedID string)
 		}
 	}
 	if last > t.Number {
+		// A later segment exists, so this one was synced when it was sealed.
 		return "", nil
 	}
 	if last < t.Number {

@@ -40,9 +40,12 @@ func ScanFile(f vfs.File, from, to int64, sparse bool, fn func(Span) error) (err
 	return nil
 }
 
+// span returns the span that begins at pos, where offset due is expected: a valid batch, a gap in the offsets, or invalid bytes. See
+// ScanFile for to and sparse.
 func (w *walker) span(pos, due, to int64, sparse bool) (Span, error) {
 	b, bad := w.whole(pos)
 	if bad != nil && !isDamage(bad) {
+		// The bytes could not be read, which does not show that they are damaged.
 		return Span{}, bad
 	}
 	if bad == nil {
@@ -53,13 +56,18 @@ func (w *walker) span(pos, due, to int64, sparse bool) (Span, error) {
 			return Span{Pos: pos, Size: size, From: due, To: last + 1, Batch: b}, nil
 		}
 		bad = fmt.Errorf("%w: offsets %d to %d where %d is due", batch.ErrHeader, base, last, due)
+		// The batch is intact but begins too late. Either the offsets before it are missing, or its base offset is damaged, since no
+		// checksum covers that field. The next batch tells which: it continues these offsets only if they are right.
 		if base > due && last < to {
 			next, _, err := w.header(pos + size)
 			if (err == nil && next.BaseOffset() == last+1) || (sparse && !w.offsetTooHigh(pos, due)) {
+				// A gap has no bytes. The next call reads this batch again, and its offset is due then.
 				return Span{Pos: pos, From: due, To: base, Err: errMissing}, nil
 			}
 		}
 	}
+	// This is damage, and it reaches to the next valid batch. It stands for at least one offset, so that batch begins after due.
+	// The min keeps the sum from overflowing.
 	at, base, err := w.resync(pos, min(due, math.MaxInt64-1)+1, to-1)
 	return Span{Pos: pos, Size: at - pos, From: due, To: base, Err: bad}, err
 }

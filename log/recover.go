@@ -47,6 +47,8 @@ func Open(o Options) (*Log, error) {
 	// Everything before the log start was durable when the log start was recorded.
 	l.o.RecoveryPoint = max(o.RecoveryPoint, o.LogStart)
 	l.recoveryPoint.at = l.o.RecoveryPoint
+	// Recovery must also find the records that are durable only through the journal. They do not count for recoveryPoint.at, because
+	// their segment is not synced.
 	l.o.RecoveryPoint = max(l.o.RecoveryPoint, o.JournalledEnd)
 	l.cleaned.Store(o.Cleaned)
 	l.gcWatermark.Store(o.GCWatermark)
@@ -176,6 +178,7 @@ func (l *Log) load(c contents) error {
 	rp := l.o.RecoveryPoint
 	l.start.Store(l.o.LogStart)
 	if len(c.bases) == 0 {
+		// Without a segment the log is new, unless the recovery point shows that it has had records.
 		if rp > 0 {
 			if err := l.handleLostEnd(l.newSegment(0), 0, 0); err != nil {
 				return err
@@ -190,6 +193,7 @@ func (l *Log) load(c contents) error {
 		k = max(k-1, 0)
 	}
 	r := newSegmentList()
+	// The segments before that one were synced when they were sealed, so they need no scan.
 	for i, base := range c.bases[:k] {
 		s := l.newSegment(base)
 		info, err := l.o.FS.Stat(s.name(suffixLog))
@@ -218,6 +222,8 @@ func (l *Log) load(c contents) error {
 			s.markSealed(l.end.Load())
 			continue
 		}
+		// The log ends in this segment. If that is below the recovery point, durable records are lost. Unless they have been given up,
+		// Open fails before the cut, which leaves the files as they are for a repair.
 		lost := l.end.Load() < rp
 		if lost && !l.Skipped(l.end.Load(), rp) {
 			return l.handleLostEnd(s, l.end.Load(), s.written.Load())
@@ -226,6 +232,7 @@ func (l *Log) load(c contents) error {
 			return err
 		}
 		if lost {
+			// The lost offsets have been given up, so the log continues after them.
 			if err := l.handleLostEnd(s, l.end.Load(), s.written.Load()); err != nil {
 				return err
 			}
@@ -247,6 +254,7 @@ func (l *Log) load(c contents) error {
 	if err := l.loadProducers(c.snapshots); err != nil {
 		return err
 	}
+	// A clean close records the log end as the recovery point. So records after it come from files that were copied in.
 	if copiedIn := !l.o.Dirty && l.end.Load() > rp; copiedIn || len(damage) > 0 {
 		if err := l.syncCopiedIn(c.bases[k]); err != nil {
 			return err
@@ -342,6 +350,7 @@ func (l *Log) scanStart(s *segment, f vfs.File, size int64, bound timeBound) (po
 	if !errors.Is(err, errRefuted) && !isDamage(err) {
 		return 0, 0, err
 	}
+	// The log does not confirm the indexes, so a scan from the segment's start rebuilds them.
 	return 0, s.base, nil
 }
 
@@ -350,6 +359,7 @@ func (l *Log) scanStart(s *segment, f vfs.File, size int64, bound timeBound) (po
 func (l *Log) confirmIndexes(
 	s *segment, x *indexes, f vfs.File, size int64, bound timeBound,
 ) (pos, next int64, err error) {
+	// Entries from the recovery point on may point to batches that a crash has lost.
 	n := x.offsets.Len()
 	for n > 0 && x.offsets.At(n-1).Offset >= l.o.RecoveryPoint {
 		n--
@@ -469,6 +479,7 @@ func (l *Log) replay(s *segment, offset int64) (next int64, err error) {
 	}
 	err = walkTxns(f, pos, due, s.written.Load(), func(b batch.Batch) {
 		if b.LastOffset() < offset {
+			// The index may lead to a batch before the offset, which the producer state has already.
 			return
 		}
 		p := l.mu.producers[b.ProducerID()]

@@ -79,16 +79,19 @@ func (l *Log) completeSwap(infos []vfs.Info, base int64) error {
 		return err
 	}
 	if err == nil && !followed(infos, base, end) {
+		// Compaction never replaces the active segment, so a segment follows each complete .swap. This one has lost its end.
 		err = fmt.Errorf("%w: it ends at offset %d, where no segment begins", batch.ErrShort, end)
 	}
 	if isDamage(err) && l.sourcesAreThere(infos, base) {
-		// It was complete and durable before the rename, so the disk has damaged it.
+		// It was complete and durable before the rename, so the disk has damaged it. Its sources still have all records.
 		return l.quarantineFile(name, base, err)
 	}
 	if isDamage(err) && end == base && lastSegment(infos) == base {
 		// Compaction never replaces the active segment, so a user has put the file there.
 		return l.quarantineFile(name, base, err)
 	}
+	// The file replaces the segments that it covers. It does so even if it is damaged: its sources are no longer complete, so it may
+	// have the only copy of some records.
 	bases := []int64{base}
 	for _, i := range infos {
 		if b, suffix, ok := parseName(i.Name); ok && suffix == suffixLog && b > base && b < end {

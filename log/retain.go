@@ -118,6 +118,7 @@ func (l *Log) TrimTo(ctx context.Context, offset int64) error {
 	l.segmentsMu.Lock()
 	defer l.segmentsMu.Unlock()
 	if offset <= l.start.Load() {
+		// Another call may have moved the log start past the offset during the wait.
 		return nil
 	}
 	_, err := l.removeUpTo(offset)
@@ -163,17 +164,20 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 			continue // an unreadable segment is removed with the next one
 		}
 		if r.Now-t <= r.Age.Milliseconds() {
+			// A log shrinks only at its start, so later segments wait for this one even if they have expired.
 			break
 		}
 		maybe = i + 1
 		if TrustedNow(r.Now, r.Skew)-t > r.Age.Milliseconds() {
 			sure = i + 1
 		}
+		// Without the jump, the clock would show Now-Skew. A timestamp that is well ahead of that was taken after the jump.
 		isAfterJump := t > r.Now-r.Skew.Milliseconds()+farFuture.Milliseconds()
 		if isAfterJump || !r.KeepBeforeJump {
 			slow = i + 1
 		}
 	}
+	// All segments that have surely expired are removed, and at most r.Most of those that are in doubt.
 	n = max(sure, min(slow, sure+r.Most))
 	return n, maybe - n
 }
@@ -287,6 +291,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 	}
 	if start > l.start.Load() {
 		l.assertStartMoves(start)
+		// The new start is durable before any file is removed. After a crash, the missing segments would otherwise look like a loss.
 		if err := l.o.Checkpoints.SetLogStart(start); err != nil {
 			return Removed{}, err
 		}
@@ -306,7 +311,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 		l.assertRemovable(old)
 		l.mu.Lock()
 		l.segments.Store(l.segments.Load().without(old))
-		l.mu.hasOrphans = true
+		l.mu.hasOrphans = true // removeOrphans removes their files, and tries again at its next call if that fails
 		l.mu.Unlock()
 		for _, s := range old {
 			s.stopWrites()
@@ -339,7 +344,8 @@ func (l *Log) removeOrphans() error {
 	}
 	for _, i := range infos {
 		base, suffix, ok := parseName(i.Name)
-		// From the active segment on, the writer creates files before it publishes them.
+		// From the active segment on, the writer creates files before it publishes them. The last snapshot is needed even if no
+		// segment begins at its offset, and markStart removes the start marks.
 		if !ok || i.Dir || !isOwnName(i.Name) || base >= r.active.base || l.isBase(base) ||
 			(suffix == suffixSnapshot && base == extra) || suffix == suffixStart {
 			continue

@@ -148,6 +148,8 @@ func (sc *scanner) skipDurable() (bool, error) {
 		return false, err
 	}
 	if base < 0 {
+		// No valid batch follows up to the recovery point. The log still reaches that point if the damaged batch is the last one below
+		// it. Otherwise the scan ends here, and load reports the lost end.
 		n, err := sc.lastDurableSize()
 		if err == nil && n == 0 && sc.l.o.CacheIntact { // the damage may reach across the recovery point
 			return sc.skipBroken(errMissing)
@@ -200,6 +202,7 @@ func (sc *scanner) skipMisplaced(b batch.Batch, reason error) error {
 			return err
 		}
 		if err != nil && n > 1 {
+			// Several misplaced batches follow each other, and none after them is in sequence again. So the file was written that way.
 			break
 		}
 		if err != nil || checkOffsetAndEpoch(b, next, sc.l.o.Epoch) == nil {
@@ -227,19 +230,24 @@ func (sc *scanner) skipBroken(reason error) (bool, error) {
 		}
 	}
 	if unwritten && sc.following {
+		// These zeros are space that the writer has reserved and not yet used.
 		return false, nil
 	}
+	// A power cut can lose one unsynced page and keep later ones. So later batches do not prove damage here, unless the segment was
+	// synced when the log rolled.
 	if sc.l.o.Dirty && !sc.l.o.CacheIntact {
 		if rolled, err := sc.rolled(); !rolled {
 			return false, err
 		}
 	}
 	if unwritten {
+		// If only zeros follow, they are reserved space, and the log ends normally.
 		if more, err := nonZero(sc.w.f, sc.pos, sc.dataEnd); !more && err == nil {
 			sc.dataEnd = sc.pos
 			return false, nil
 		}
 	}
+	// The bytes count as damage only if a valid batch follows. No offset in a segment is more than math.MaxInt32 after its base.
 	at, base, err := sc.w.guardedResync(sc.pos, sc.next+1, sc.s.base+math.MaxInt32)
 	if err != nil && unwritten {
 		return false, nil // reserved space need not be readable
@@ -270,6 +278,7 @@ func (sc *scanner) keepDamage(at, next int64, reason error) {
 func (sc *scanner) scanEnd() error {
 	tail, err := nonZero(sc.w.f, sc.pos, sc.dataEnd)
 	sc.tail = tail || err != nil // bytes that cannot be read are cut like any others
+	// The log ends here if there is no later segment, or if the next one overlaps this one and so cannot continue it.
 	if len(sc.later) == 0 || sc.later[0] < sc.next {
 		return nil
 	}
@@ -277,6 +286,8 @@ func (sc *scanner) scanEnd() error {
 		return err
 	}
 	base := sc.later[0]
+	// Normally the next segment begins where this one ends. If it does not and this end is below the recovery point, load reports
+	// the loss.
 	if sc.sealed = base == sc.next && !sc.tail; sc.sealed || sc.next < sc.l.o.RecoveryPoint {
 		return nil
 	}
@@ -284,12 +295,14 @@ func (sc *scanner) scanEnd() error {
 	copiedIn := !sc.l.o.Dirty && sc.next > sc.l.o.RecoveryPoint
 	switch {
 	case err != nil || (!rolled && !copiedIn):
+		// Nothing shows that this segment was ever complete. So the log ends here, and the later segments go to the quarantine.
 		return err
 	case !sc.tail:
 		return sc.refuseGap(base)
 	case base == sc.next:
 		return sc.refuse("bytes that are no batch follow the segment's last offset: truncate the file here")
 	}
+	// The segment was once complete, so its tail is damage, and stands for the offsets up to the next segment.
 	sc.keepDamage(sc.w.limit, base, errMissing)
 	sc.sealed = true
 	return nil

@@ -88,6 +88,7 @@ func (l *Log) trackTxn(s *segment, p *producer, b batch.Batch, t txnChange) {
 		return
 	}
 	s.hasMarkers = true
+	// Readers skip only the records of aborted transactions. A commit needs no entry, nor does a marker without records in this log.
 	if !t.ended || t.commit {
 		return
 	}
@@ -135,6 +136,8 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	if p != nil {
 		switch {
 		case p.epoch >= e.MarkerEpoch && e.MarkerEpoch > e.Epoch:
+			// The producer has the marker's epoch already, so the transaction has ended here. A marker that keeps the epoch cannot be
+			// recognized in this way, and is written again.
 			at := p.at
 			if at < 0 { // it came with a snapshot
 				at = l.end.Load() - 1
@@ -222,6 +225,7 @@ func (l *Log) markers(s *segment) markers {
 	return markers{any: l.hasMarkers.Load(), aborted: s.aborted.Load()}
 }
 
+// appendTo appends the number of aborted transactions as four bytes, big-endian, and then their entries.
 func (m markers) appendTo(b []byte) []byte {
 	if m.aborted == nil {
 		return append(b, 0, 0, 0, 0)
@@ -244,6 +248,7 @@ func (l *Log) restoreTxns(m markers) {
 	if m.aborted == nil || s == nil {
 		return
 	}
+	// The snapshot may be from an earlier segment. Only the aborts from the active segment's base on belong in its index.
 	x := index.NewAborted(s.base)
 	for i := m.aborted.LookupOffset(s.base); i < m.aborted.Len(); i++ {
 		x.Append(m.aborted.At(i))

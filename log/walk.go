@@ -164,6 +164,7 @@ func walk(f vfs.File, pos, due, limit int64, fn func(b batch.Batch, pos int64) b
 func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 	var readErr error
 	passedOver := func(upTo int64) {
+		// Only the loss of a single marker can be undone, and only if its offset is known.
 		if upTo-pos != batch.MarkerSize || due < 0 {
 			return
 		}
@@ -201,10 +202,12 @@ func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 	if err != nil && !isDamage(err) {
 		return 0, 0, err
 	}
+	// follower is the offset after the bad batch, or -1 if its header does not have the expected base offset.
 	follower := int64(-1)
 	if err == nil && h.BaseOffset() == least-1 {
 		follower = h.LastOffset() + 1
 	} else if _, err := w.whole(pos); err != nil {
+		// Neither the offset nor the checksum confirms the header, so its length does not show where the bad batch ends.
 		size = 0
 	}
 	for at = pos; ; {
@@ -212,8 +215,11 @@ func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
 			return at, base, err
 		}
 		if at >= pos+size && (base == follower || !w.offsetTooHigh(at, least)) {
+			// This match lies after the bad batch.
 			return at, base, nil
 		}
+		// This one may be a record's value, or have a damaged offset. It counts only if it has the offset that follows the bad batch,
+		// and the checksum confirms that the bad batch ends here.
 		if base != follower {
 			continue
 		}
@@ -266,6 +272,7 @@ func (w *walker) nextWhole(pos, least, most int64) (at, base int64, err error) {
 		// A quick test that allocates no errors: there may be a gigabyte to search.
 		i := batch.IndexHeader(p)
 		if i < 0 {
+			// The next window overlaps this one, since a header may lie across their border.
 			at += int64(len(p) - batch.HeaderSize)
 			continue
 		}

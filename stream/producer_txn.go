@@ -342,6 +342,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 	if err := tx.p.flush(ctx); err != nil {
 		return err
 	}
+	// This check comes after the flush, because a record that fails during the flush prevents the commit.
 	if err := tx.checkNotAborted(); err != nil {
 		return err
 	}
@@ -409,6 +410,8 @@ func (tx *transaction) endTxn(ctx context.Context, commit bool) error {
 		tx.markDone(tx.id)
 		return nil
 	}
+	// If nothing could be added, the coordinator may have no open transaction, and would refuse a commit. It accepts an abort, which
+	// has the same effect then.
 	next, err := tx.p.e.b.Transactions.EndTxn(ctx, txn.EndRequest{
 		ID: tx.p.c.TransactionalID, Producer: tx.id, Commit: commit && content, AlsoWrite: tx.alsoWrite,
 	})
@@ -441,6 +444,7 @@ func (p *producer) explainTxnError(pp *partitionProducer, err error) error {
 	if tx == nil || (!errors.Is(err, kafka.ErrFenced) && !errors.Is(err, kafka.ErrInvalidTxnState)) {
 		return err
 	}
+	// The partition has been added already. The call only makes the coordinator check the producer.
 	if why := p.e.b.Transactions.AddToTxn(context.Background(), p.c.TransactionalID, tx.id, pp.p); why != nil {
 		return why
 	}

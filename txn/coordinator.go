@@ -287,6 +287,7 @@ func (c *Coordinator) withProducer(ctx context.Context, id string, p Producer, f
 	return c.withTxn(ctx, id, c.predatesRestore(p.ID), func(t *txn) error {
 		err := fn(t)
 		if t.state() == none && t.inDoubt == nil {
+			// The id was created only for this call, and nothing has been stored for it.
 			t.evict()
 		}
 		return err
@@ -349,7 +350,8 @@ func (t *txn) init(ctx context.Context, timeout time.Duration, own *Producer) (P
 	}
 
 	next := meta.Txn{State: string(Empty), ProducerID: stored.ProducerID, Epoch: stored.Epoch + 1}
-	// A new producer id is due at first use, when the epochs run out, and after a restore.
+	// A new producer id is due at first use, when the epochs run out, and after a restore. No producer gets the epoch
+	// math.MaxInt16, because the marker of its transaction needs the next one.
 	if State(stored.State) == none || stored.Epoch >= math.MaxInt16-1 || t.coordinator.predatesRestore(stored.ProducerID) {
 		id, err := t.options.NewProducerID()
 		if err != nil {
@@ -417,6 +419,7 @@ func (c *Coordinator) Expire(ctx context.Context) (left bool, err error) {
 			b := c.options.Store.NewBatch()
 			b.DeleteTxn(id)
 			if err := b.Commit(true); err != nil {
+				// The deletion may have taken effect. The next call finds out, through resolveDoubt.
 				t.inDoubt = &meta.Txn{}
 				return err
 			}

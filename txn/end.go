@@ -52,6 +52,7 @@ func (c *Coordinator) End(ctx context.Context, req EndRequest) (next Producer, e
 		hasBegunAnother := req.Producer == t.current() && t.state() == Ongoing // possible if the producer keeps its epoch
 		if ok && req.Producer == last && !hasBegunAnother {                    // a repeated request
 			if commit != req.Commit {
+				// If the transaction was aborted without the caller, as by its timeout, checkProducer returns that reason.
 				if err := t.checkProducer(req.Producer); err != nil && !commit {
 					return err
 				}
@@ -61,6 +62,7 @@ func (c *Coordinator) End(ctx context.Context, req EndRequest) (next Producer, e
 			}
 			next = t.current()
 			if t.state().prepared() {
+				// The first request may have left some markers unwritten.
 				t.writeMarkers()
 			}
 			return nil
@@ -356,6 +358,7 @@ func (t *txn) writeIn(b *meta.Batch, r meta.Txn, offsets map[Offset]meta.Offset,
 	t.mu.Lock()
 	old := t.mu.stored
 	t.mu.stored = r
+	// An open transaction keeps its state in memory until onDecided changes it.
 	if t.mu.state != Ongoing {
 		t.mu.state = State(r.State)
 	}
@@ -378,6 +381,8 @@ func (t *txn) resolveDoubt() error {
 	t.inDoubt = nil
 	if !ok {
 		if State(t.record().State) != none {
+			// The id has no record. If it had one, the write in doubt was the deletion in Expire, and has taken effect. Otherwise it was
+			// the id's first write, and has not.
 			t.evict()
 			return errEvicted
 		}
@@ -388,6 +393,7 @@ func (t *txn) resolveDoubt() error {
 	old := t.mu.stored
 	t.mu.stored = stored
 	open := t.mu.state == Ongoing
+	// The transaction is decided only if the write in doubt was its decision, and has reached the store. Otherwise it stays open.
 	decided := open && landed && State(stored.State).prepared()
 	if !open {
 		t.mu.state = State(stored.State)
@@ -422,6 +428,7 @@ func (t *txn) onTimeout() {
 		left := t.timeout() - time.Since(t.mu.began)
 		t.mu.Unlock()
 		if err == errEvicted || !open {
+			// The transaction has ended since the timer was set.
 			return nil
 		}
 

@@ -35,6 +35,7 @@ func markersOf(end meta.TxnEnd, partitions []meta.PartitionID) []pendingMarker {
 func unfinished(markers []pendingMarker) (stored []meta.TxnUnfinished) {
 	for _, m := range markers {
 		if m.staged {
+			// A staged marker is durable no later than the record that is being built.
 			continue
 		}
 		i := slices.IndexFunc(stored, func(u meta.TxnUnfinished) bool { return u.TxnEnd == m.end })
@@ -152,6 +153,7 @@ func (t *txn) awaitMarkers(ctx, slow context.Context) {
 // causes no delay, and a hung one causes the full delay only once. The caller's next store record must list the markers
 // that remain.
 func (t *txn) flushMarkers(ctx context.Context) error {
+	// Staged markers share the sync of the next decision, so they need no wait.
 	if !slices.ContainsFunc(t.markers, func(m pendingMarker) bool { return !m.staged }) {
 		return nil
 	}
@@ -205,6 +207,7 @@ func (t *txn) finish(ctx, slow context.Context) error {
 
 	next := t.record()
 	nothingToRecord := !State(next.State).prepared() && len(next.Unfinished) == 0
+	// If the next transaction is open, its decision will replace the record.
 	if t.state() == Ongoing || nothingToRecord {
 		return nil
 	}
@@ -217,6 +220,7 @@ func (t *txn) finish(ctx, slow context.Context) error {
 		}
 	}
 	next.Unfinished = nil
+	// This needs no sync. If a crash loses the record, the markers are only written again.
 	if err := t.write(next, nil, false); err != nil {
 		return err
 	}

@@ -97,15 +97,19 @@ func (t *txn) survivedRestore(p Producer) bool {
 		return false
 	}
 	if t.state() == none {
+		// The store does not know the id, which p may have begun to use after the backup.
 		return true
 	}
 	stored := t.current()
 	if !t.coordinator.predatesRestore(stored.ID) {
+		// An instance has got a new producer id since the restore, and has fenced p.
 		return false
 	}
 	if last, _, ok := t.lastEnded(); ok && p == last {
+		// The backup has the end of p's last transaction, but p may have missed the answer.
 		return true
 	}
+	// A producer that is older than the stored one was fenced before the backup, unless it has missed the answer to its own Init.
 	notOlder := p.ID > stored.ID || (p.ID == stored.ID && p.Epoch >= stored.Epoch)
 	return notOlder || t.initializedBy(p)
 }

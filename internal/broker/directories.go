@@ -182,6 +182,7 @@ func (p *Partition) checkDir(st meta.Partition, skipped bool) error {
 	b, name := p.b, p.tp.String()
 	dir := b.cleanup.inTopics(name)
 	if written(st) {
+		// With a recovery point or a log start, log.Open notices a missing directory by itself.
 		if st.RecoveryPoint == 0 && st.LogStart == 0 && !skipped && p.dirMissing() {
 			return p.checkRenamed()
 		}
@@ -216,6 +217,7 @@ func (p *Partition) checkRenamed() error {
 	}
 	for _, i := range infos {
 		rest, ok := strings.CutPrefix(i.Name, name)
+		// A further digit makes it the name of another partition, as "orders-10" is beside "orders-1".
 		if !ok || rest == "" || ('0' <= rest[0] && rest[0] <= '9') {
 			continue
 		}

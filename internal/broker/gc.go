@@ -180,6 +180,7 @@ func (c *Config) mergeSpan() time.Duration {
 	if !c.Delete || c.Retention < 0 {
 		return 0
 	}
+	// The result is at least a millisecond, since 0 would mean no limit.
 	return max(min(c.Retention, c.SegmentAge), time.Millisecond)
 }
 
@@ -207,6 +208,8 @@ type collector struct {
 // readers' progress and the GC watermark durable.
 func (s *collector) confirm(from, to int64) error {
 	p := s.f.p
+	// Both steps come before the readers are asked. So the answers include each reader that has arrived so far, and ready notices a
+	// later one.
 	p.gc.removesBelow.Store(to)
 	s.arrivals = p.gc.arrivals.Load()
 	all, err := p.t.Readers()

@@ -60,6 +60,7 @@ func (b *Broker) writeBackJournal(id uint64) error {
 	b.recovery = recovery{replay, replay.WriteBack()}
 	for t, result := range b.recovery.outcomes {
 		if t.Partition != "" {
+			// A segment that could not be written is left to finishReplay. Only a file of the store keeps the broker from opening.
 			continue
 		}
 		err := result.err
@@ -123,6 +124,7 @@ func (b *Broker) finishReplay() error {
 	if err := failure.Load(); err != nil {
 		return *err
 	}
+	// The raised recovery points must be durable before Tidy removes the journal from which they come.
 	if err := b.meta.Sync(); err != nil {
 		return err
 	}

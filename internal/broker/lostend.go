@@ -104,6 +104,7 @@ func (of *Offsets) expelIfAhead(ctx context.Context, id group.Identity, cs []Com
 			return err
 		}
 		if joinedIn >= loss.Epoch {
+			// The member has joined since the loss, so it has started from the committed offsets.
 			continue
 		}
 		f, err := c.Partition.Log()
@@ -134,11 +135,13 @@ const lateCommitWindow = 10 * time.Minute
 // joined since the loss. For the same reason the offset is not lowered to the end of that epoch, which may be far below the loss.
 func (of *Offsets) lowerIfLost(ctx context.Context, id group.Identity, c *Commit) error {
 	pastEnd := c.Offset > c.Log.EndOffset()
+	// An offset within the log is suspect only if it comes with an earlier leader epoch.
 	if !pastEnd && (c.LeaderEpoch < 0 || c.LeaderEpoch >= c.Log.epoch) {
 		return nil
 	}
 	loss, err := c.Partition.lastLoss()
 	if err != nil || max(c.LeaderEpoch, 0) >= loss.Epoch {
+		// There has been no loss since the commit's epoch.
 		return err
 	}
 	sure := pastEnd && c.LeaderEpoch > 0

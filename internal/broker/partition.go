@@ -113,7 +113,7 @@ func (p *Partition) ensureOpen() (*LogHandle, error) {
 		case errors.As(err, &lost): // damage is permanent; other disk errors may be transient
 			p.mu.err = err
 			p.markDamaged(err)
-		case !errors.Is(err, kafka.ErrMetaFailed):
+		case !errors.Is(err, kafka.ErrMetaFailed): // a failure of the store says nothing about this partition
 			p.setState(kafka.PartitionFailed, err)
 		}
 		return nil, err
@@ -253,6 +253,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 	}
 	o.ReadOnly = b.o.ReadOnly
 	if b.lockedByOther || p.t.isFound {
+		// The checkpoints are missing or may be out of date, so the files alone show where the log begins and ends.
 		o.LogStart, o.RecoveryPoint = log.UnknownStart, 0
 		o.Dirty, o.CacheIntact = true, true // its writer is alive
 	} else if o.ReadOnly {
@@ -266,6 +267,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 	}
 	l, err := log.Open(o)
 	if errors.Is(err, log.ErrStray) && !o.ReadOnly {
+		// The directory has the records of another topic of this name. They are set aside, and the log is opened without them.
 		if err := b.cleanup.setAside(p.tp.String()); err != nil {
 			return nil, err
 		}
@@ -275,6 +277,7 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 		return nil, err
 	}
 	if !b.lockedByOther {
+		// If the log has lost its end, new records will get those offsets. Groups and queues must not take them for finished.
 		if err := errors.Join(p.clampOffsets(l.EndOffset()), p.clampQueues(l.EndOffset())); err != nil {
 			l.Abandon()
 			return nil, err

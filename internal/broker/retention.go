@@ -79,6 +79,7 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 	if !c.clock.HasResumed() {
 		c.loadClock(now)
 		if !c.clock.HasResumed() {
+			// Without the state of the previous run, a jump since then cannot be ruled out. So the clock gets no trust at all.
 			return forever
 		}
 	}
@@ -125,6 +126,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 		r.EarlyRolls = cfg.earlyRolls()
 	}
 	if skew == 0 {
+		// The clock is trusted, so the next jump begins with a full wait.
 		p.clean.lastJumpRemoval = time.Time{}
 	}
 	if skew > 0 && p.clean.lastJumpRemoval.IsZero() {
@@ -133,6 +135,8 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 	}
 	if skew > 0 && time.Since(p.clean.lastJumpRemoval) >= jumpRemovalInterval {
 		r.Most = (f.l.Segments() + jumpRemovalParts - 1) / jumpRemovalParts // rounded up, so that a short log shrinks too
+		// A jump that a running engine has seen is no time that has passed. So the records from before it stay, unless the disk needs
+		// their space.
 		r.KeepBeforeJump = c.seenJump != 0 && !c.isDiskNearlyFull()
 		p.clean.lastJumpRemoval = time.Now()
 	}
@@ -165,6 +169,7 @@ func (c *cleaner) expirePartition(p *Partition, now int64, skew time.Duration) {
 // isDiskNearlyFull reports whether appends are refused for lack of room, or soon will be.
 func (c *cleaner) isDiskNearlyFull() bool {
 	free, total, err := c.b.o.FS.Free(c.b.o.Dir)
+	// On a small file system the margin is a tenth of its size, since maxRoomMargin could be most of it.
 	return err == nil && free-max(c.b.reserve(), 0) < min(total/10, maxRoomMargin)
 }
 
@@ -176,6 +181,7 @@ func (c *cleaner) warnOfUnread(p *Partition, from, to int64) {
 	}
 	defer c.b.endCall()
 	ends, _ := p.removedEnds(to) // the store reports its own failure
+	// Markers and aborted records at the end of the range are no loss to a group, so they do not count.
 	to = ends.Committed
 	unread := map[string]int64{}
 	_ = c.b.meta.OffsetsIn(p.id, func(group string, o meta.Offset) error {

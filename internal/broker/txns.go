@@ -90,12 +90,13 @@ func (p *Partition) verifyTxn(producerID int64, epoch int16) error {
 // resolveOpenTxns ends transactions in a newly opened log, before any read or append. A decided transaction whose
 // marker was lost with the log's tail gets it again. One that can no longer be decided is aborted.
 func (p *Partition) resolveOpenTxns(f *LogHandle) {
-	if p.b.Transactions.coordinator == nil {
+	if p.b.Transactions.coordinator == nil { // a read-only broker writes no markers
 		return
 	}
 	for _, t := range f.l.OpenTxns() {
 		producer := txn.Producer{ID: t.ProducerID, Epoch: t.Epoch}
 		if p.b.Transactions.coordinator.Owner(producer) != "" {
+			// The coordinator knows the transaction. If that is undecided, its producer or its timeout will end it.
 			if e, ok := p.b.Transactions.coordinator.Decided(p.id, producer); ok {
 				_, _ = f.appendMarker(e) // on failure the coordinator retries
 			}
@@ -164,6 +165,7 @@ func (ts *Transactions) TxnSynced(producer txn.Producer) bool { return ts.coordi
 func (p *Partition) abortCutTxns(below int64) error {
 	return p.b.Transactions.coordinator.AbortCut(context.Background(), p.id, func(producer txn.Producer) bool {
 		f := p.handle.Load()
+		// Without an open log, it is unknown where the transaction began. So it counts as cut.
 		return f == nil || slices.ContainsFunc(f.l.OpenTxns(), func(t log.OpenTxn) bool {
 			return t.ProducerID == producer.ID && t.First < below
 		})

@@ -22,6 +22,7 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.ledger.Limits.Table)
 	err := t.Jobs.Replay(func(n int32) (*jobtable.Table, error) {
 		if int(n) >= len(t.Partitions) {
+			// The queue has no such partition. Without a table, Replay skips its changes.
 			return nil, nil
 		}
 		p := own(t.Partitions[n])
@@ -84,6 +85,7 @@ func (p *partition) openTable() error {
 		return nil
 	}
 	if p.isRestarting {
+		// The table is about to be cleared, so its stored state is not read.
 		p.Table = p.Topic.Jobs.Open(p.TP.Partition, 0, nil)
 		return nil
 	}
@@ -91,7 +93,8 @@ func (p *partition) openTable() error {
 	if err != nil {
 		return err
 	}
-	if isLost { // attach restarts it
+	if isLost {
+		// A repair has found that the table has lost keys. So the stored state is not used, and attach restarts the partition.
 		p.Table = p.Topic.Jobs.Open(p.TP.Partition, lostFrom, nil)
 		return nil
 	}
@@ -124,6 +127,7 @@ func (p *partition) continueFrom(summary *jobtable.Summary) {
 	q := p.queue
 	// A wall clock that was set back must not make a delay longer.
 	away := min(max(kafka.Elapsed(summary.Wall, q.ledger.Now.Wall), 0), clock.MaxDelay)
+	// The table's steady clock continues from its stored value, plus the time for which no process has run the queue.
 	p.SteadyShift = summary.Steady + away.Milliseconds() - q.ledger.Now.Elapsed
 	q.ledger.LastCommit = max(q.ledger.LastCommit, summary.Wall)
 	q.ids.ContinueFrom(p.Partition, summary)
@@ -148,11 +152,15 @@ func (p *partition) attach() error {
 		return err
 	}
 	if isLost {
+		// The queue reads the records again from where the repair has said, but within the part of the log that can be read.
 		p.restartAfterRepair(max(min(lostFrom, p.Bounds.Stable), p.Bounds.Start))
 		return nil
 	}
+	// The log may have lost its end. New records will get those offsets, so the table must forget what it knows of them.
 	end := min(p.Table.Next(), p.Bounds.End)
 	if wasLoaded {
+		// Opening the log has cut the stored state back to the log end of that moment, but not a table that was in memory already. The
+		// log may have grown again since, so only the store shows where the loss begins.
 		stored, err := p.storedNext()
 		if err != nil {
 			return err
@@ -172,6 +180,7 @@ func (p *partition) attach() error {
 		p.Table.SetNext(max(p.Table.Next(), p.Bounds.Start))
 		p.cleanedBefore = cleaned
 	}
+	// Even if no job changes, the next commit has to store the first floor, or replace the runs of an earlier version.
 	if p.isNew || p.hasStoredRuns {
 		p.Table.Touch()
 		p.MarkUnsaved()
@@ -206,6 +215,7 @@ func (p *partition) cleanerPoint() int64 {
 // dropJobsFrom forgets the jobs from the offset end on, because the log has lost their records; see meta.Store.ClampQueues.
 func (p *partition) dropJobsFrom(end int64) error {
 	for {
+		// A finished span leaves the index, so each scan can begin at the same offset.
 		spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: end}, p.Queue.Limits.Chunk)
 		if err != nil {
 			return err
@@ -267,6 +277,7 @@ func (p *partition) recoverLeases() error {
 		}
 	}
 	p.IsRecovered = true
+	// The last process may have ended before it had copied all dead jobs to the dead-letter topic.
 	if p.CopiesOwed() > 0 {
 		p.queue.copier.CopyFrom(p.Partition)
 	}

@@ -25,8 +25,10 @@ func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Rec
 	}
 	expected := r.of(p).successors.At(job.Offset, job.ID)
 	if expected.IsSuperseded {
+		// A later record has taken this one's place before the queue has read it.
 		return true, nil
 	}
+	// A next round only continues its own job. Any other replacement also supersedes the unread next rounds and the dead jobs of its id.
 	if expected.IsNextRound {
 		err = markIfLinked(p, job)
 	} else {
@@ -37,6 +39,7 @@ func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Rec
 		return false, err
 	}
 
+	// Each topic of the queue can have an owner of the id. Once one of them has kept the id, the others are left alone.
 	for owner, err := range r.ownersOf(job.ID) {
 		if err == nil && !isSuperseded {
 			isSuperseded, err = r.takeFrom(p, owner, job, rec, expected.IsNextRound)
@@ -63,12 +66,14 @@ func (r *Registry) takeFrom(
 ) (isSuperseded bool, err error) {
 	other := owner.partition
 	isOpen := false
+	// A record does not replace itself, even if the table names it as the owner.
 	if owner.IsOpen() && (other != p || owner.Offset != rec.Offset) {
 		if isOpen, err = HasOpenJob(other, job.ID, owner.Offset); err != nil {
 			return false, err
 		}
 	}
 	if !isOpen {
+		// There is no job to end, so the id only has to be freed.
 		return false, forget(other, job.ID, owner.Owner)
 	}
 
@@ -81,10 +86,12 @@ func (r *Registry) takeFrom(
 		isLater = isLater || old.State == jobtable.InWork
 	}
 	if isLater {
+		// The open job is a later replacement, so it keeps the id, and the record loses.
 		return true, nil
 	}
 
 	e := rules.Event{Kind: rules.Replaced, IsNextRound: isNextRound}
+	// The changes are made in a copy, so that job stays as it is if the old job cannot be ended.
 	replacement := *job
 	if !isNextRound {
 		limit, _, _ := rules.ReplaceLimitOf(&rec.Record) // rules.JobOf has checked it
@@ -102,6 +109,7 @@ func (r *Registry) takeFrom(
 
 // isReplacedBy reports whether open, a job in the partition other, is a later replacement than the record rec of p.
 func (r *Registry) isReplacedBy(p, other *ledger.Partition, open *jobtable.Job, rec *records.Record) bool {
+	// An ordinary job never wins against a replacement.
 	if !open.Is(jobtable.Replaces) {
 		return false
 	}
@@ -159,6 +167,8 @@ func (r *Registry) SearchReplacements(p *ledger.Partition, end int64) (isKnown, 
 		return true, true
 	}
 	s := &r.of(p).replacements
+	// The search stops at the first batch with a replacement. That answer holds while s.end > unread, which is until the queue has read
+	// the batch.
 	for s.next = max(s.next, unread); s.next < end && s.end <= unread && p.Queue.HasBudget(); {
 		b, next, err := p.BatchAt(s.next)
 		if err != nil {
@@ -182,6 +192,7 @@ func hasReplacement(b batch.Batch) bool {
 // Replacements yields the offset and the id of each record of a batch that has kafka.HeaderReplace. The id is a part of the batch.
 func Replacements(b batch.Batch) iter.Seq2[int64, []byte] {
 	return func(yield func(int64, []byte) bool) {
+		// Most batches have no replacement, and a search of their bytes costs less than decoding their records.
 		if !bytes.Contains(b, []byte(kafka.HeaderReplace)) {
 			return
 		}

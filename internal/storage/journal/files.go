@@ -81,6 +81,7 @@ func (f *files) write(index int, pos int64, group []byte) error {
 	file := f.open[index]
 	end := pos + int64(len(group))
 	size := file.Size()
+	// If the file has to grow, it doubles, but by no more than maxGrowth. It reaches at least the next multiple of minGrowth after end.
 	grown := min(2*size, size+maxGrowth)
 	grown = max(grown, end+minGrowth-end%minGrowth)
 	if end > size {

@@ -118,6 +118,7 @@ func New(o Options, leftOver bool) *Journal {
 // reset makes the journal an empty one. mu is held, and no writer needs the journal.
 func (j *Journal) reset() {
 	j.assertUnneeded(0, 1)
+	// The first file begins generation 1. The second has had none, so it is free for the next.
 	j.mu.generations = [2]generation{{number: 1}, {obsolete: true}}
 	j.mu.current = 0
 	j.mu.unwritten = nil
@@ -160,6 +161,7 @@ func (j *Journal) groupWithRoom(n int) *SyncGroup {
 	}
 
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
+	// Asking at half the size leaves the other half for new bytes while the owner syncs the targets that keep the older file.
 	if older.refs > 0 && current.end >= j.fileBytes/2 && !current.asked {
 		current.asked = true
 		j.o.Filling()
@@ -182,6 +184,7 @@ func (j *Journal) groupWithRoom(n int) *SyncGroup {
 func (j *Journal) changeFileIfDue() {
 	m := &j.mu
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
+	// A file that is smaller than four times minGeneration is left after a quarter of its size.
 	if older.obsolete && current.end >= min(minGeneration, j.fileBytes/4) {
 		j.assertUnneeded(1 - m.current)
 		*older = generation{number: current.number + 1}

@@ -62,6 +62,7 @@ func Settle(dir datadir.Dir, id uint64) (Contents, error) {
 	if contents.lastSyncGroupsAreThere() {
 		return contents, nil
 	}
+	// A last sync group was only in the page cache, or cannot be read. So what the first read has found does not hold.
 	return Read(dir, id)
 }
 
@@ -85,7 +86,7 @@ func withFiles(dir datadir.Dir, fn func(index int, file vfs.File) error) error {
 // lastSyncGroupsAreThere reads the last sync group of each file again, and reports whether it is the same.
 func (c Contents) lastSyncGroupsAreThere() bool {
 	for i, last := range c.last {
-		if last.generation == 0 {
+		if last.generation == 0 { // the file has no valid sync group
 			continue
 		}
 		r, err := openReader(c.dir, i)
@@ -155,6 +156,7 @@ func read(dir datadir.Dir, id uint64, allExtents bool) (Contents, error) {
 		c.last[i] = lastSyncGroup{scan.last, scan.lastPos}
 		c.Damage = append(c.Damage, scan.damage(oldest, scans[1-i].last.generation)...)
 		if scan.last.generation < oldest {
+			// The file has no generation that is still needed. The targets of earlier generations have been synced.
 			continue
 		}
 		for t, found := range scan.copies {

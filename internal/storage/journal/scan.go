@@ -82,6 +82,7 @@ func (r *fileReader) find(pos int64, id uint64) (int64, error) {
 		if i := bytes.Index(b, mark[:]); i >= 0 {
 			return pos + int64(i), nil
 		}
+		// The next search overlaps this one, since the id may lie across the end of the buffer.
 		pos += int64(len(b) - len(mark) + 1)
 	}
 }
@@ -161,6 +162,7 @@ func (s *fileScan) run(r *fileReader, id uint64) (uint64, error) {
 			return id, err
 		}
 		if group == nil {
+			// The search continues, because a valid sync group after this one shows that it is damaged and not torn.
 			pos++
 			continue
 		}
@@ -176,6 +178,7 @@ func (s *fileScan) run(r *fileReader, id uint64) (uint64, error) {
 // differInOneDigit reports whether two ids are the same but for one hexadecimal digit, which damage to RUNNEL explains.
 func differInOneDigit(a, b uint64) bool {
 	difference := a ^ b
+	// The shift drops the equal digits at the low end, four bits each. What is left must fit in one digit.
 	return difference>>(bits.TrailingZeros64(difference)&^3) < 16
 }
 
@@ -211,10 +214,12 @@ func (s *fileScan) damage(oldest, other uint32) (found []*kafka.CorruptError) {
 	case s.missing:
 		report(0, "a file of the journal is missing")
 	case oldest < other && s.last.generation < oldest:
+		// The other file says that the generation before its own is needed, and this file does not have that generation.
 		report(0, "a file of the journal has lost its contents")
 	case s.foreign && s.end == 0:
 		report(0, "the file does not belong to this journal")
 	case s.last.generation >= oldest:
+		// Gaps count only in a generation that is needed. A crash may have torn the overwrite of an obsolete file.
 		for _, gap := range s.gaps {
 			report(gap[0], fmt.Sprintf("%d bytes of the journal are damaged", gap[1]-gap[0]))
 		}

@@ -95,6 +95,7 @@ func (g *SyncGroup) takeLead() bool {
 		return false
 	}
 	if j.mu.closed {
+		// Close may be past its wait for the leaders, so no new one may begin. The writers sync their own files.
 		j.mu.open = nil
 		g.end(kafka.ErrClosed)
 		return false
@@ -124,7 +125,7 @@ func (g *SyncGroup) lead() {
 	j.mu.open = nil
 	h := header{generation: j.mu.generations[g.file].number, oldest: j.oldestNeeded(g.file)}
 	privacy := j.mu.privacy
-	g.err = j.mu.refusal
+	g.err = j.mu.refusal // no sync group may succeed after one has failed
 	j.mu.Unlock()
 
 	callers := g.callers.Load()

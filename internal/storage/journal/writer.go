@@ -28,7 +28,7 @@ func (j *Journal) Inherit() *Writer {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	w := &Writer{j: j}
-	w.ref(0, 1)
+	w.ref(0, 1) // a reference on either file keeps both, and any mark above 0 holds until Free
 	return w
 }
 
@@ -55,6 +55,7 @@ func (w *Writer) Stage(t Target, p vfs.Patch, mark int64) *SyncGroup {
 		g.writers = append(g.writers, stagedWriter{w: w})
 	}
 	g.writers[w.index].mark = mark
+	// A sync of the writer's own file may have covered the patch meanwhile. Then the writer does not rely on the journal for it.
 	if mark > w.synced {
 		w.ref(g.file, mark)
 	}
