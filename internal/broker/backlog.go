@@ -67,7 +67,7 @@ func (p *Partition) gate() *bound.Gate {
 	return nil
 }
 
-// measureRoom implements bound.Config.Measure.
+// measureRoom returns how many bytes the backlog may still grow by. It implements bound.Config.Measure.
 func (p *Partition) measureRoom(context.Context) (bound.Reading, error) {
 	limit := p.t.config.Load().MaxBacklogBytes
 	if p.t.Deleted() {
@@ -201,7 +201,7 @@ func (ct *Catalog) checkBound(topic string, settings map[string]string) error {
 	return nil
 }
 
-// checkUnbounded implements queue.Options.CheckTopics.
+// checkUnbounded refuses a queue on a topic with MaxBacklogBytes. It implements queue.Options.CheckTopics.
 func (ct *Catalog) checkUnbounded(queue string, topics []string) error {
 	for _, name := range topics {
 		if t, err := ct.Topic(name); err == nil && t.config.Load().MaxBacklogBytes > 0 {

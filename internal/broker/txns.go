@@ -36,7 +36,7 @@ func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error
 // txnLogs gives the coordinator access to partitions. Its callers have called beginCall, or Close waits for them.
 type txnLogs struct{ b *Broker }
 
-// Log implements txn.Logs.
+// Log returns the current handle of a partition's log, and opens the log if needed. It implements txn.Logs.
 func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
 	p := l.b.Catalog.partition(id)
 	if p == nil {
@@ -45,7 +45,7 @@ func (l txnLogs) Log(id meta.PartitionID) (txn.Log, error) {
 	return p.ensureOpen()
 }
 
-// AppendMarker implements txn.Logs.
+// AppendMarker appends a marker to a partition, unless that has been deleted. It implements txn.Logs.
 func (l txnLogs) AppendMarker(id meta.PartitionID, e txn.Marker) (wait func(ctx context.Context) error, err error) {
 	p := l.b.Catalog.partition(id)
 	if p == nil {

@@ -17,7 +17,7 @@ const (
 	HeaderDeadline = "runnel.deadline"
 )
 
-// SignalPrefix is stream.SignalPrefix.
+// SignalPrefix begins the name of the note that holds a signal.
 const SignalPrefix = "signal:"
 
 // HeaderOutbox holds the token by which stream/outbox identifies a job.
@@ -29,7 +29,7 @@ const ErrorHeaders = "__dlq.errors."
 // RunnelClient is the name of the software with which a queue of stream/cluster introduces itself to a broker.
 const RunnelClient = "runnel"
 
-// Reject implements stream.Reject.
+// Reject wraps err in an error with which a handler makes its job dead at once, without further attempts.
 func Reject(err error) error { return &rejection{err} }
 
 // IsRejection reports whether err is or wraps an error of Reject.

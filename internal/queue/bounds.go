@@ -97,7 +97,7 @@ func (q *Queue) notePace(delivered int64, now time.Time) {
 	}
 }
 
-// measureRoom implements bound.Config.Measure.
+// measureRoom returns the room that the queue's bounds leave. It implements bound.Config.Measure.
 func (q *Queue) measureRoom(context.Context) (bound.Reading, error) {
 	reading, hasUnread, err := q.readRoom()
 	if err == nil && hasUnread && reading.Room <= 0 { // those records may turn out to be duplicates, scheduled or held

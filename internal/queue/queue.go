@@ -55,7 +55,7 @@ type Queue struct {
 	totals   stats.Totals
 	throttle *intake.Throttle
 
-	// See bounds.go.
+	// These hold producers back at the queue's bounds; see bounds.go.
 	gate      *bound.Gate
 	isBounded atomic.Bool
 	pace      overload.Pace

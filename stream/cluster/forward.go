@@ -161,7 +161,7 @@ type forwarder struct {
 
 	producer  *producer // nil until the cluster has answered
 	roundSize *gauge.Gauge
-	// See findTargets.
+	// findTargets keeps here which topics it has not yet seen on the cluster, and when to look again.
 	unseenTargets []string
 	missingTarget error
 	findAfter     time.Time

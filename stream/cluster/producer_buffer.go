@@ -35,7 +35,7 @@ type partitionProducer struct {
 	topicID   [16]byte  // in which id and sequence are used
 	sequence  int32     // of the next batch
 	writtenAt time.Time // see delivery.withTimeout
-	// See producer_window.go.
+	// These are for sending several requests at a time; see producer_window.go.
 	acknowledgedAt time.Time
 	hasDoubts      bool // an attempt has failed, and batches that were sent behind it may be written
 }

@@ -118,7 +118,7 @@ type delivery struct {
 	isCanceled    bool
 	produceAnswer // to the last attempt
 
-	// See awaitRoom.
+	// awaitRoom keeps here how the batch has fared at a bound.
 	refusals  int
 	heldSince time.Time
 	isExempt  bool

@@ -23,7 +23,7 @@ type Options struct {
 	Progress func(verifying bool, done, total int64)
 }
 
-// Info is stream.BackupInfo.
+// Info describes a finished backup or restore. Users see it as stream.BackupInfo.
 type Info struct {
 	Time                   time.Time
 	Topics, Partitions     int

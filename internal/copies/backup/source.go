@@ -46,7 +46,8 @@ type Engine interface {
 type Log interface {
 	ID() meta.PartitionID
 	Name() kafka.TopicPartition
-	// Pin is log.Log.Pin.
+	// Pin returns an image of the log, and keeps its segments from being removed or replaced until Unpin. If it would have to wait
+	// and wait is false, it returns nil.
 	Pin(wait bool) *log.Image
 	// Err returns why the log has failed, or nil.
 	Err() error

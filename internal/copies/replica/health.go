@@ -111,7 +111,7 @@ func (h *health) setCurrent(t time.Time) {
 	h.mu.current = t
 }
 
-// Metrics is stream.RemoteMetrics.
+// Metrics describes the state and the traffic of the remote copy. Users see it as stream.RemoteMetrics.
 type Metrics struct {
 	Lag                           time.Duration
 	Err                           error

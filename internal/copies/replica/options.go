@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// Settings is stream.Remote with its defaults filled in.
+// Settings configures the remote copy. It has the options of stream.Remote, with the defaults filled in.
 type Settings struct {
 	Store                 remote.Store
 	Sync                  bool

@@ -45,14 +45,14 @@ type Registry struct {
 
 // Partition is what a registry knows of one partition.
 type Partition struct {
-	// See arrivals.go.
+	// The marks that say how far the log had reached at some time; see arrivals.go.
 	lastMark       jobtable.Arrival
 	hasLastMark    bool  // the table still has it
 	storedEvent    int64 // jobtable.Summary.Event, as the last process has left it
 	isUnmarked     bool  // it is in arrivals.unmarked
 	awaitsArrivals bool  // it is in arrivals.waiting
 
-	// See replace.go and successors.go.
+	// What is known of the unread records that will take an id; see replace.go and successors.go.
 	replacements replaceSearch
 	successors   *succession.Partition // nil until they are loaded
 	unreadAtOpen meta.Range            // the records that had come while the queue was closed

@@ -119,7 +119,7 @@ func (l *Lease) withdraw(order rules.Order) {
 	}
 }
 
-// Cancel implements unwind.Leases.
+// Cancel cancels a single job that is not pinned, and interrupts its handler. It implements unwind.Leases.
 func (s *Set) Cancel(p *ledger.Partition, job jobtable.Job, e rules.Event) (err error) {
 	if job.MayStillSucceed() {
 		_, err = p.Apply(job, job, rules.Event{Kind: rules.Replaced, Order: e.Order})

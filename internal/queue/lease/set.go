@@ -65,7 +65,7 @@ type Set struct {
 
 	pinChanged chan struct{} // closed at the next change of a pin; nil: no call waits for that
 
-	// See numbered.go.
+	// The leases that outlive a process; see numbered.go.
 	orphans     map[orphanKey]*Lease // among byKey
 	absent      Holder               // has the leases of the last process until they are renewed
 	storedLease time.Duration        // the longest lease that the last process may have left behind
@@ -126,14 +126,14 @@ func (s *Set) AfterChange(p *ledger.Partition, job *jobtable.Job) {
 	}
 }
 
-// VoidSuspension implements notes.Leases.
+// VoidSuspension cancels in advance the suspension that a job's running handler may return with. It implements notes.Leases.
 func (s *Set) VoidSuspension(job ledger.Key) {
 	if l := s.byKey[job]; l != nil {
 		l.isWoken = true
 	}
 }
 
-// IsPinned implements notes.Leases.
+// IsPinned reports whether the handler of a job is committing a transaction. It implements notes.Leases.
 func (s *Set) IsPinned(job ledger.Key) bool {
 	l := s.byKey[job]
 	return l != nil && l.isPinned()

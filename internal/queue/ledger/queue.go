@@ -87,13 +87,13 @@ type Queue struct {
 	lastSpace       Space
 	spaceHoldsUntil int64 // by Clock.Elapsed
 
-	// See idle.go.
+	// These notice that the queue is idle; see idle.go.
 	uses            int64 // reads of batches and changes of jobs
 	usesAtIdleTimer int64
 	idleTimer       wheel.Timer
 	idleTimerIsSet  bool
 
-	// See commit.go.
+	// The unsaved changes, and the commits that store them; see commit.go.
 	StoreFailure  clock.Fault
 	unsaved       []*Topic
 	nextCommit    *Commit       // nil: none is awaited

@@ -142,7 +142,8 @@ func WarnOfForgottenUndos(p *ledger.Partition) {
 	}
 }
 
-// NoteUndoJobEnd implements notes.Endings.
+// NoteUndoJobEnd records the end of the job at a place, if it runs an undo of the job with the given key. It implements
+// notes.Endings.
 func (u *Unwinder) NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable.End) (isKnown bool, _ error) {
 	if u.enqueuing[of] != nil {
 		return false, nil

@@ -180,7 +180,7 @@ func (u *Unwinder) store(p *ledger.Partition, e *jobtable.Ending) {
 	p.MarkUnsaved()
 }
 
-// TakeReport implements notes.Endings.
+// TakeReport holds back the last report of a job that has an ending, until the ending is over. It implements notes.Endings.
 func (u *Unwinder) TakeReport(p *ledger.Partition, report *jobtable.Report) (isTaken bool, err error) {
 	e, found, err := p.Table.Ending(report.Entry.Offset)
 	if found {

@@ -114,7 +114,7 @@ func passVerdict(p *ledger.Partition, job jobtable.Job, v jobtable.Verdict) erro
 	return notes.Set(p, &job, totals, v.Note())
 }
 
-// TakeUndos implements notes.Endings.
+// TakeUndos gives a finished job an ending if it has undos that still have to be dealt with. It implements notes.Endings.
 func (u *Unwinder) TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTaken bool, _ error) {
 	offset := report.Entry.Offset
 	v, found, err := p.Table.Verdict(offset)
@@ -133,7 +133,7 @@ func (u *Unwinder) TakeUndos(p *ledger.Partition, report *jobtable.Report) (isTa
 	return isTaken, err
 }
 
-// JudgeOrphan implements notes.Endings.
+// JudgeOrphan gives an orphan a verdict for TakeUndos, unless it needs none. It implements notes.Endings.
 func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 	p := o.Partition
 	if _, found, err := p.Table.Verdict(o.Offset); found || err != nil || !u.queue.MayHaveUndos() {

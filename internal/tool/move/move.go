@@ -83,7 +83,7 @@ func (o *Options) Validate() error {
 // usesShareGroups reports whether the queues become share groups, which get only their starts.
 func (o *Options) usesShareGroups() bool { return !o.SkipQueues && !o.FullQueues }
 
-// Info is cluster.MoveInfo.
+// Info is the result of a move. Users see it as cluster.MoveInfo.
 type Info struct {
 	Topics      int      `json:"topics"`
 	Partitions  int      `json:"partitions"`
@@ -122,7 +122,7 @@ type run struct {
 	// chunkSize learns how large the chunks may be while all workers share the link. It outlasts an attempt.
 	chunkSize gauge.Gauge
 
-	// See findQueueTopics.
+	// findQueueTopics asks only once in a run, and keeps the answer here.
 	hasAsked    bool
 	askedQueues []QueueTopics
 

@@ -75,7 +75,7 @@ type Target interface {
 	// is valid during its visit.
 	Scan(ctx context.Context, tp stream.TopicPartition, from, to int64, visit func(batch.Batch) error) error
 	Limits() Limits
-	// Alter is stream.Admin.AlterTopic.
+	// Alter changes a topic's settings, given by their Kafka names. Those in unset return to their defaults.
 	Alter(ctx context.Context, topic string, set map[string]string, unset []string) error
 	// CheckAlter returns the error that Alter would, and changes nothing.
 	CheckAlter(ctx context.Context, topic string, set map[string]string, unset []string) error

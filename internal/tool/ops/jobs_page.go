@@ -9,9 +9,9 @@ import (
 
 // Operations on a queue whose cost does not grow with its jobs.
 var (
-	// PageJobs is stream.Jobs.Page. It sends its result also before an error.
+	// PageJobs returns one page of the jobs in a state. It sends its result also before an error.
 	PageJobs = defineOnJobs("queues.page", ReadAll, pageJobs)
-	// CountDeadJobs is stream.Jobs.CountDead.
+	// CountDeadJobs counts the dead jobs by the kind of their errors.
 	CountDeadJobs = defineOnJobs("queues.count_dead", ReadAll, countDeadJobs)
 )
 
@@ -38,7 +38,7 @@ func pageJobs(ctx context.Context, b backendClient, req JobPageRequest, out Out[
 	return cmp.Or(out.Send(page), err)
 }
 
-// DeadCount is stream.DeadCount.
+// DeadCount is the number of dead jobs whose last errors are of one kind.
 type DeadCount struct {
 	ErrorKind Text `json:"error_kind"`
 	Jobs      int  `json:"jobs"`

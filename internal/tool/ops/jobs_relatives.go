@@ -19,7 +19,7 @@ const (
 	relativesTime = 3 * time.Second
 )
 
-// Event is stream.JobEvent. Times are in ms since 1970, and 0 if there is none.
+// Event is an entry of a job's timeline. Times are in ms since 1970, and 0 if there is none.
 type Event struct {
 	Kind    string  `json:"kind"`
 	Name    Text    `json:"name,omitzero"`

@@ -19,7 +19,7 @@ import (
 var (
 	// ShowJob sends the job, and then its notes, its signals and its children, each in the order of their names.
 	ShowJob = defineOnJobs("queues.show", ReadAll, showJob)
-	// SignalJob is stream.Jobs.Signal.
+	// SignalJob stores a signal in a job, and wakes the job if it is suspended.
 	SignalJob = defineOnJobs("queues.signal", Write, signalJob)
 )
 
@@ -64,7 +64,7 @@ func (n *Note) Call() (call string, name Text) {
 	return cmp.Or(verb, "note"), Text(rest)
 }
 
-// Child is stream.ChildJob.
+// Child is what a parent knows of one of its children.
 type Child struct {
 	Name      Text              `json:"name"`
 	Topic     string            `json:"topic"`

@@ -51,14 +51,14 @@ type Overview struct {
 
 const maxTroubles = 20
 
-// TopicSummary is stream.TopicMetrics.
+// TopicSummary holds the size of a topic.
 type TopicSummary struct {
 	Topic      string `json:"topic"`
 	Partitions int    `json:"partitions"`
 	Bytes      int64  `json:"bytes"`
 }
 
-// GroupSummary is stream.GroupMetrics.
+// GroupSummary holds the state and the lag of a consumer group.
 type GroupSummary struct {
 	Group     Text     `json:"group"`
 	Topics    []string `json:"topics"`
@@ -68,7 +68,7 @@ type GroupSummary struct {
 	LagBytes  int64    `json:"lag_bytes"`
 }
 
-// QueueSummary is stream.QueueMetrics.
+// QueueSummary holds the state and the counters of a queue.
 type QueueSummary struct {
 	Queue
 	Accepted int64 `json:"accepted"` // since the program opened the engine

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ForwarderSummary is stream.ForwarderMetrics.
+// ForwarderSummary describes a running forwarder.
 type ForwarderSummary struct {
 	Name         string   `json:"name"`
 	Seeds        []string `json:"seeds"`

@@ -17,7 +17,7 @@ const (
 	maxOutboxSilence = 2 * time.Minute
 )
 
-// OutboxSummary is stream.OutboxMetrics.
+// OutboxSummary is what the relay of an outbox reports.
 type OutboxSummary struct {
 	Name         string `json:"name"`
 	Leader       bool   `json:"leader"`

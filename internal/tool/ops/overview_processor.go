@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ProcessorSummary is stream.ProcessorMetrics.
+// ProcessorSummary is what an instance of a processor reports.
 type ProcessorSummary struct {
 	Name      string `json:"name"`
 	IsOwner   bool   `json:"is_owner"`
@@ -43,7 +43,7 @@ type ProcessorSummary struct {
 	LacksState bool `json:"lacks_state,omitzero"`
 }
 
-// InputSummary is stream.InputMetrics.
+// InputSummary says how far one input of a processor has come in event time.
 type InputSummary struct {
 	Topic        string `json:"topic"`
 	Newest       *int64 `json:"newest"` // in ms since 1970; nil: no event is known

@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream/remote"
 )
 
-// RemoteStatus is stream.RemoteMetrics.
+// RemoteStatus describes the state and the traffic of the remote copy.
 type RemoteStatus struct {
 	LagMillis     int64  `json:"lag_ms"`
 	Error         string `json:"error,omitzero"`
@@ -27,7 +27,7 @@ type RemoteStatus struct {
 	Standbys []Standby `json:"standbys,omitzero"`
 }
 
-// Standby is replica.Standby.
+// Standby describes an instance that follows the writer's copy.
 type Standby struct {
 	Host          string `json:"host"`
 	Rank          int64  `json:"rank"`

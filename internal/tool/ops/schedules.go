@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/stream/cron"
 )
 
-// ListSchedules is cron.List. It reads committed records, and so needs the metadata.
+// ListSchedules lists the stored recurring jobs. It reads committed records, and so needs the metadata.
 var ListSchedules = defineOnBackend("schedules.list", ReadAll, listSchedules)
 
 // SchedulesRequest selects recurring jobs.

@@ -19,7 +19,7 @@ import (
 var (
 	// ExportState sends the export of a processor in pieces. They make a whole export only if it returns nil.
 	ExportState = defineOnBackend("state.export", ReadLogs, exportState)
-	// ImportState is state.Import.
+	// ImportState makes an exported file the state of a processor, and replaces the offsets of its group.
 	ImportState = defineOnBackend("state.import", Create, stateChanger{execute: true}.importFile)
 	// PlanImportState makes the checks of ImportState, and changes nothing.
 	PlanImportState = defineOnBackend("state.import.plan", ReadAll, stateChanger{}.importFile)

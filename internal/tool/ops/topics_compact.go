@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// CompactTopic is Engine.Compact.
+// CompactTopic removes at once the records that a topic's settings would remove eventually.
 var CompactTopic = define("topics.compact", Write, compactTopic)
 
 // CompactRequest names the topic to compact.

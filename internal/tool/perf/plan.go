@@ -35,7 +35,7 @@ type Options struct {
 	// Tolerance is the share by which a figure may differ from the baseline and still count as noise.
 	Tolerance float64
 
-	// IsRealTime is round.Config.IsRealTime.
+	// IsRealTime lets producers keep their pace with the system's timers, which do not work in virtual time.
 	IsRealTime bool
 	// Notef prints a remark, and Progress shows what runs. Neither may be nil.
 	Notef    func(format string, args ...any)

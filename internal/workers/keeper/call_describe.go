@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// DescribeQueue is stream.Admin.Groups for one queue.
+// DescribeQueue describes one queue, as stream.Admin.Groups does.
 func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupInfo, error) {
 	var d describeWithKindsCall
 	if err := c.read(ctx, queue, &d); err != nil {
@@ -97,7 +97,8 @@ func (d *describeCall) serve(ctx context.Context, in *incoming) error {
 	return nil
 }
 
-// ExplainQueue is stream.Admin.Explain for a queue. Errors: kafka.ErrInconsistentProtocol for a consumer group.
+// ExplainQueue says for each partition why its jobs are or are not being delivered.
+// Errors: kafka.ErrInconsistentProtocol for a consumer group.
 func (c *Client) ExplainQueue(ctx context.Context, queue string) ([]stream.Explanation, error) {
 	var explain explainCall
 	err := c.read(ctx, queue, &explain)

@@ -30,7 +30,7 @@ func (j *jobArguments) arguments(c *codec) {
 	optional(c, &j.at, (*codec).place)
 }
 
-// GetJob is stream.Jobs.Get.
+// GetJob asks the keeper for the job with an id.
 func (c *Client) GetJob(ctx context.Context, queue, id string) (stream.Job, error) {
 	get := getCall{id: id}
 	err := c.read(ctx, queue, &get)
@@ -54,7 +54,7 @@ func (g *getCall) serve(ctx context.Context, in *incoming) (err error) {
 // maxPageJobs limits the jobs of a pageCall, each of which may have a large record.
 const maxPageJobs = 16
 
-// PageJobs is stream.Jobs.Page.
+// PageJobs returns up to limit jobs of one state, and where the next page begins.
 func (c *Client) PageJobs(
 	ctx context.Context, queue string, state stream.JobState, from string, limit int,
 ) (jobs []stream.Job, next string, err error) {
@@ -94,7 +94,7 @@ func (p *pageCall) serve(ctx context.Context, in *incoming) (err error) {
 	return err
 }
 
-// CountDeadJobs is stream.Jobs.CountDead.
+// CountDeadJobs counts the dead jobs by their errors, from a sample if there are more than limit.
 func (c *Client) CountDeadJobs(ctx context.Context, queue string, limit int) ([]stream.DeadCount, error) {
 	count := countDeadCall{limit: limit}
 	err := c.read(ctx, queue, &count)
@@ -167,7 +167,7 @@ func (h *wideChangeCall) arguments(c *codec) {
 	c.text(&h.filter.IDPrefix)
 }
 
-// PauseJobs is stream.Jobs.Pause or Resume.
+// PauseJobs keeps the queue from starting jobs, or lets it start them again.
 func (c *Client) PauseJobs(ctx context.Context, queue string, paused bool) error {
 	return c.write(ctx, queue, &pauseCall{paused: paused}, c.isBrief)
 }
@@ -183,7 +183,8 @@ func (p *pauseCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.PauseJobs(ctx, in.queueName, p.paused)
 }
 
-// SignalJob is stream.Jobs.Signal. A call without a reply is not retried, because the retry could reach the next job with this id.
+// SignalJob stores a signal in the job with an id. A call without a reply is not retried, because the retry could reach the next job
+// with this id.
 func (c *Client) SignalJob(ctx context.Context, queue, id, name string, value []byte) error {
 	return c.write(ctx, queue, &signalCall{id: id, name: name, value: value}, c.unlessSent)
 }
@@ -204,7 +205,7 @@ func (s *signalCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.SignalJob(ctx, in.queueName, s.id, s.name, s.value)
 }
 
-// JobNotes is stream.Jobs.Notes, or with a place NotesOf.
+// JobNotes returns the notes of the job with an id or, if at is set, of the job at that place.
 func (c *Client) JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error) {
 	request := notesCall{jobArguments: jobArguments{id, at}}
 	if err := c.read(ctx, queue, &request); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ListJobs is stream.Jobs.List.
+// ListJobs yields the jobs that the filter selects.
 func (c *Client) ListJobs(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
 	return func(yield func(stream.Job, error) bool) {
 		c.list(ctx, queue, listCall{filter: f}, func(i listItem) bool { return yield(i.job, i.err) })

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// WaitForJob is stream.Jobs.Wait, or with a place WaitFor. It waits through an outage of any length.
+// WaitForJob waits until the job with an id, or at a place, is finished or dead. It waits through an outage of any length.
 func (c *Client) WaitForJob(ctx context.Context, queue string, t wait.Ticket) (stream.Job, error) {
 	wait := waitForTicketCall{
 		waitCall: waitCall{jobArguments: jobArguments{t.ID, t.At}}, timestamp: t.Timestamp, checksum: int64(t.Checksum),

@@ -132,7 +132,7 @@ func (in *incoming) awaitReplacements(ctx context.Context, id string, next []str
 	}
 }
 
-// SetQueueOffsets is stream.Admin.SetOffsets for a queue on Kafka.
+// SetQueueOffsets moves a queue on Kafka to the given offsets, as stream.Admin.SetOffsets does.
 func (c *Client) SetQueueOffsets(ctx context.Context, name string, offsets stream.Offsets) error {
 	var request offsetsCall
 	for tp, at := range offsets {
@@ -141,7 +141,7 @@ func (c *Client) SetQueueOffsets(ctx context.Context, name string, offsets strea
 	return c.write(ctx, name, &request, c.unlessSent)
 }
 
-// RemoveQueueTopics is stream.Admin.DeleteOffsets for a queue on Kafka.
+// RemoveQueueTopics removes topics from a queue on Kafka, with all their jobs.
 func (c *Client) RemoveQueueTopics(ctx context.Context, name string, topics []string) error {
 	return c.write(ctx, name, &offsetsCall{removed: topics}, c.isBrief)
 }

@@ -39,7 +39,7 @@ var ErrAway = errors.New("the process that runs the queue cannot be reached")
 // ErrLost is how a Transport says that no keeper can ever serve the queue again. Its workers then stop.
 var ErrLost = errors.New("the queue cannot continue")
 
-// ErrAccessDenied is cluster.ErrAccessDenied. A keeper on Kafka passes it on.
+// ErrAccessDenied means that the cluster has refused the credentials or the operation. A keeper on Kafka passes it on.
 var ErrAccessDenied = kafka.ErrAccessDenied
 
 // In Kafka's protocol, calls travel in a private request, on a connection of their own. Its responses come in any order.

@@ -65,7 +65,7 @@ type Worker struct {
 	}
 }
 
-// NewWorker is stream.Client.NewQueue.
+// NewWorker opens a queue through its keeper, and returns a worker of it.
 func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (*Worker, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err

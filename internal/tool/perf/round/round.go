@@ -30,7 +30,7 @@ var ErrFault = errors.New("the check of the records failed")
 // Config describes a round.
 type Config struct {
 	Workload workload.Workload
-	// Values are those of Workload.Values.
+	// Values are the values that the records take in turn. They must not be changed.
 	Values [][]byte
 	// Prefix begins the names of all topics, groups and transactional ids. No such topic may exist.
 	Prefix string

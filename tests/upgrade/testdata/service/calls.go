@@ -97,7 +97,7 @@ func (s *Service) ResultOf(id string, result *string) (err error) {
 	return err
 }
 
-// Signal is job.Signal.
+// Signal sends a signal to the job with the id.
 func (s *Service) Signal(signal upgrade.Signal, _ *none) error {
 	return job.Signal(s.ctx, s.queue, signal.ID, signal.Name, signal.Value)
 }
