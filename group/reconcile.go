@@ -167,7 +167,7 @@ func (g *group) revoke(m *member, owned []kafka.TopicPartition) {
 }
 
 // onRebalanceTimeout removes a member of an incremental group that has not rejoined or given up partitions in time. duty says which,
-// for the log.
+// for the logger.
 func (g *group) onRebalanceTimeout(m *member, duty string) {
 	g.options.Logger.Info("removing consumer group member: it did not "+duty+" within the rebalance timeout",
 		"group", g.name, "member", m.id)

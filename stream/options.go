@@ -184,7 +184,7 @@ const (
 //
 //   - Your own segment.ms in Config replaces these times.
 //   - They do not apply to a topic with DeleteFinished, or with the jobs or dead letters of a queue.
-//   - If you add a retention or compaction to an existing topic, its segments stay as large as before, and the log says what to set.
+//   - If you add a retention or compaction to an existing topic, its segments stay as large as before, and a warning says what to set.
 //     If you then lower SegmentBytes, the large old segment is deleted once the later segments together have reached RetentionBytes.
 //   - A Runnel server, and so streamtest.Kafka, uses an engine's times for all its clients.
 //

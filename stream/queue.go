@@ -34,7 +34,7 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 // ErrOutcomeUnknown the acknowledgement is in effect in this process and is stored as soon as possible; do not repeat it.
 //
 // During a storage error, Run and Receive wait instead of failing. They leave damaged records undelivered, and continue with the
-// others, until Engine.SkipCorrupt gives the damaged records up. Admin.Explain and the log name the cause.
+// others, until Engine.SkipCorrupt gives the damaged records up. The cause is logged, and Admin.Explain names it.
 //
 // # Backlogs
 //

@@ -98,7 +98,7 @@ type QueueConfig struct {
 	// result, so TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It is
 	// protected from jumps of the clock as described for KeepDead.
 	//
-	// When the disk is short of space, the oldest jobs leave the history early, and the log says how many; see Options.MinFree.
+	// When the disk is short of space, the oldest jobs leave the history early, and their number is logged; see Options.MinFree.
 	// On Kafka, that happens when the keeper's cache has used a third of its space and no job is ready, or when results have
 	// filled it to 40 %.
 	KeepFinished time.Duration
@@ -113,7 +113,7 @@ type QueueConfig struct {
 	RatePerKey float64
 
 	// HoldLateUndos leaves late undos to an operator. An undo (see job.Undo) is late if the id of its workflow has a later job that has
-	// not waited for it, so that it could reverse that job's work. By default a late undo runs, and the log and the timeline say so.
+	// not waited for it, so that it could reverse that job's work. By default a late undo runs, which is logged and in the timeline.
 	// Set this option unless each undo finds its effect by a token.
 	//
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if

@@ -102,7 +102,7 @@ func TestAdviceOfAProcessor(t *testing.T) {
 	}
 }
 
-// onBothClients calls fn in virtual time, with an engine and with a cluster's client of it. Both write to the log.
+// onBothClients calls fn in virtual time, with an engine and with a cluster's client of it. Both use the same logger.
 func onBothClients(t *testing.T, fn func(t *testing.T, e *stream.Engine, c stream.Client, log *kit.Log)) {
 	for _, kind := range []string{"engine", "cluster"} {
 		t.Run(kind, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestHealthyProcessorRaisesNoAlert(t *testing.T) {
 			}
 		}
 		if log.Count("level=WARN")+log.Count("level=ERROR")+log.Count("skipping") > 0 {
-			t.Errorf("the log has a warning:\n%s", log)
+			t.Errorf("a warning was logged:\n%s", log)
 		}
 	})
 }

@@ -144,7 +144,7 @@ func (s keyRefusing) Create(ctx context.Context, name string, data []byte) error
 	return s.Store.Create(ctx, name, data)
 }
 
-// A rewind has neither a log nor an alert, so it says itself that it has gone on without the KMS key (R7).
+// A rewind has neither a logger nor an alert, so it says itself that it has gone on without the KMS key (R7).
 func TestRewindWithoutTheKMSKey(t *testing.T) {
 	f := newRemoteFixture(t)
 	var stdout, stderr strings.Builder

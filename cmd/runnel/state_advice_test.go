@@ -61,7 +61,7 @@ func (d *deployment) wallClock() time.Time { return time.Now().Add(d.clockError)
 // processorStep is something that a program does with its running processor.
 type processorStep func(context.Context, *state.Processor) error
 
-// start runs the program until it has taken the steps, or one has failed. It returns its errors and its log.
+// start runs the program until it has taken the steps, or one has failed. It returns its errors and what it has logged.
 func (d *deployment) start(steps ...processorStep) (said string) {
 	d.withEngine(func() {
 		var c stream.Client = d.engine

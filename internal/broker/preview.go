@@ -18,7 +18,7 @@ func (t *Topic) PreviewConfig(set map[string]string, unset []string) (before, af
 	return t.config.Load().Config, after, err
 }
 
-// PreviewAdvice returns the segment.ms that a warning in the log would recommend after AlterTopic, or 0 if there would be no such
+// PreviewAdvice returns the segment.ms that a logged warning would recommend after AlterTopic, or 0 if there would be no such
 // warning.
 func (t *Topic) PreviewAdvice(set map[string]string, unset []string) time.Duration {
 	given, err := t.configWith(set, unset)

@@ -16,7 +16,7 @@ var RetryBackoff = kafka.Backoff{First: 100 * time.Millisecond, Longest: time.Se
 type JobBackoff struct {
 	Custom func(attempt int) time.Duration // QueueConfig.Backoff; nil: the default
 	Logger *slog.Logger
-	Queue  string // the name for the log
+	Queue  string // the name for the logger
 }
 
 // Delay returns the delay after an attempt, the first of which is 1. It is not negative. If Custom panics, the default

@@ -14,7 +14,7 @@
 //	catchup.go        reading partitions up to their ends
 //	callbacks.go      interceptors and callbacks that panic
 //	spans.go          where the records are on which something has failed
-//	notices.go        skipped records, for the log, the metrics and Explain
+//	notices.go        skipped records, for the logger, the metrics and Explain
 //	partition.go      the warning of an ignored Record.Partition
 //
 // The public types stay in package stream, which imports this one. So the loops see records only through their drivers

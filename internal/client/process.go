@@ -69,7 +69,7 @@ type Process struct {
 	Logger      *slog.Logger
 	Notices     *Notices
 	Group       string
-	ID          string // the transactional id, for the log
+	ID          string // the transactional id, for the logger
 
 	// These are the values in effect, and so not 0.
 	MaxRecords                  int

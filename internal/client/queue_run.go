@@ -59,7 +59,7 @@ type QueueRun[Lease, Delivery any] struct {
 	DrainTimeout time.Duration
 	Backoff      *JobBackoff
 	Logger       *slog.Logger
-	Queue        string // the name for the log
+	Queue        string // the name for the logger
 	// ReturnUsesAttempt says that the backend counts an attempt even if the record is given back.
 	ReturnUsesAttempt bool
 

@@ -13,7 +13,7 @@ import (
 // Span is a range of offsets that includes both its ends.
 type Span struct{ First, Last int64 }
 
-// Spans says where some records are, for the log.
+// Spans says where some records are, for the logger.
 type Spans map[kafka.TopicPartition]Span
 
 // SpansOf returns where the records are. locate returns the topic, the partition and the offset of one.

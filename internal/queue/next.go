@@ -251,7 +251,7 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	return candidate{rec, span}, foundJob, nil
 }
 
-// damageEvent records damage in the log, and returns the event that postpones the damaged jobs, so that they do not hold up the others.
+// damageEvent notes that the log is damaged, and returns the event that postpones the damaged jobs, so that they do not hold up the others.
 func (p *partition) damageEvent(err error) rules.Event {
 	p.damage.Note(err, p.Queue.Now.Elapsed)
 	return rules.Event{Kind: rules.FoundDamaged, RetryAt: p.damage.RetryAt + p.SteadyShift}

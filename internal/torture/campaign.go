@@ -153,7 +153,7 @@ func (c *campaign) try(ctx context.Context, b *baseline, fault Fault) (a attempt
 	return a, nil
 }
 
-// withExit adds the last exit of the service and its log to an error.
+// withExit adds the last exit of the service and its output to an error.
 func (res *result) withExit(err error) error {
 	if res.lastExit != nil {
 		err = fmt.Errorf("%w\nAn instance has exited: %v", err, res.lastExit)

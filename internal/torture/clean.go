@@ -106,7 +106,7 @@ func (c *campaign) problemOfClean(res *result) string {
 	return ""
 }
 
-// withClues adds to an error what the broker has seen of topics, and the service's log.
+// withClues adds to an error what the broker has seen of topics, and the service's output.
 func (res *result) withClues(err error, config Config) error {
 	var clues strings.Builder
 	if res.evidence.Closed != nil {

@@ -143,7 +143,7 @@ func (f *Finding) lines() []string {
 	for _, line := range f.Requests {
 		lines = append(lines, "  "+line)
 	}
-	// The log of a service that has lost a record in silence would only hide the cause.
+	// The output of a service that has lost a record in silence would only hide the cause.
 	if f.Problem == Stuck && f.Log != "" {
 		lines = append(lines, strings.Split("the service's last output:\n"+f.Log, "\n")...)
 	}

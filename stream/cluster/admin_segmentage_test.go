@@ -81,7 +81,7 @@ func TestSegmentAgeFollowsTheSettings(t *testing.T) {
 		c.ensure("chosen", stream.TopicConfig{Config: map[string]string{"segment.ms": "7200000"}})
 		c.ensure("chosen", stream.TopicConfig{Retention: time.Minute})
 		c.hasAge("chosen", "7200000")
-		kit.Eq(t, "the log", c.log.String(), "")
+		kit.Eq(t, "logged", c.log.String(), "")
 	}
 	onKafkas(t, scenario)
 	t.Run("wire", func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestSegmentAgeOfAnExistingTopic(t *testing.T) {
 			for range 2 {
 				kit.Eq(t, "changed", c.ensure("existing", keepsAnHour), false)
 			}
-			kit.Check(t, c.Close()) // which flushes the log
+			kit.Check(t, c.Close()) // which flushes the logger
 			kit.Eq(t, "warnings", c.log.Count(oldSegmentsWarning), 1)
 			kit.Contains(t, c.log.String(), "topic=existing segment.ms=3600000")
 		}

@@ -56,7 +56,7 @@ func TestSegmentsFollowRetentionBytes(t *testing.T) {
 		kit.Check(t, a.CreateTopic(ctx, "own", stream.TopicConfig{RetentionBytes: 40_000_000, SegmentBytes: 10_000_000}))
 		kit.Must(a.EnsureTopic(ctx, "own", stream.TopicConfig{RetentionBytes: 80_000_000}))(t)
 		kit.Eq(t, "the program's own size", segmentBytes(t, seeds, dial, "own"), "10000000")
-		kit.Eq(t, "the log", log.String(), "")
+		kit.Eq(t, "logged", log.String(), "")
 		kit.Must(a.EnsureTopic(ctx, "own", stream.TopicConfig{RetentionBytes: 4_000_000}))(t)
 		kit.Contains(t, log.String(), "will exceed retention.bytes", "topic=own")
 	}

@@ -227,7 +227,7 @@ func TestSequenceRolledBack(t *testing.T) {
 	})
 }
 
-// The log tells of a partition that polls have long been waiting for.
+// A partition that polls have long been waiting for is logged.
 func TestFetchOutageIsLogged(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		var log strings.Builder

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// lossCounter counts the log messages about lost records.
+// lossCounter counts the logged messages about lost records.
 type lossCounter struct{ atomic.Int32 }
 
 func (n *lossCounter) logger() *slog.Logger { return slog.New(slog.NewTextHandler(n, nil)) }

@@ -204,7 +204,7 @@
 //   - If the connection is lost, a running handler's context is cancelled with the cause ErrLeaseLost, usually within 5 s.
 //   - An acknowledgement of several jobs can fail in one partition and succeed in the others. Run only logs a lost
 //     acknowledgement. Pass Accept, Release and Reject the *Delivery that you got, not a copy. The reason of Reject goes
-//     only to the log.
+//     only to the logger.
 //   - In a queue's statistics, InWork and Waiting (the retrying jobs) count only this client's jobs. All other unfinished jobs
 //     count as Ready, and Dead is 0. Oldest can miss a job that another client has leased.
 //   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for topics that it is not open on. After a

@@ -190,7 +190,7 @@ func TestQueueDeadLetter(t *testing.T) {
 	})
 }
 
-// On Kafka a delayed record holds up its partition after 2000 offsets. Receive, the log and Explain say so.
+// On Kafka a delayed record holds up its partition after 2000 offsets. Receive, the logger and Explain say so.
 func TestQueueWindow(t *testing.T) {
 	onKafka(t, func(t *testing.T, _ stream.Client, _ func() stream.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*hang)

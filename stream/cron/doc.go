@@ -27,7 +27,7 @@
 //
 // # Ticks that give no job
 //
-// The log has the job's name, the number of ticks, and the first and the last of them. The level depends on the cause:
+// The logged line has the job's name, the number of ticks, and the first and the last of them. The level depends on the cause:
 //
 //   - For ticks that were missed, and merged into the latest, it is Warn.
 //   - For ticks that were skipped by SkipIfOpen or MaxLateness, it is Info, with the reason.

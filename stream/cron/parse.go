@@ -39,7 +39,7 @@ import (
 // # Differences from a crontab
 //
 // A few schedules tick differently here than in Vixie cron or cronie, even in the same zone. For example, "0 0 */2 * MON" ticks here
-// on odd days and on Mondays, but in a crontab only on Mondays with an odd date. The log warns of such a schedule. The warning gives
+// on odd days and on Mondays, but in a crontab only on Mondays with an odd date. Such a schedule logs a warning, which gives
 // both readings, what to write instead, and a spelling that keeps the present ticks without a warning. Run and Open warn at each
 // start, and Set warns when a job is new or has changed.
 //

@@ -19,7 +19,7 @@ const (
 
 	closeTimeout = 5 * time.Second
 
-	// tolerance is how late a job, or how far behind the clock, may be without a line in the log.
+	// tolerance is how late a job, or how far behind the clock, may be before that is logged.
 	tolerance = minute
 )
 

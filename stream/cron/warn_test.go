@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream/cron"
 )
 
-// takeLines returns the lines of the log that have a text, and empties the log.
+// takeLines returns the logged lines that have a text, and forgets all lines.
 func (r *rig) takeLines(text string) (lines []string) {
 	for line := range strings.Lines(r.log.String()) {
 		if strings.Contains(line, text) {

@@ -170,7 +170,7 @@ func (a *attempt) wait(p pause) error {
 
 func (a *attempt) suspend(until time.Time) error { return a.wait(pause{until: until}) }
 
-// logAttrs names the job in a line of the log.
+// logAttrs names the job in a logged line.
 func (a *attempt) logAttrs(more ...any) []any {
 	return append(a.queue.logAttrs(a.kind, a.delivery), more...)
 }

@@ -64,7 +64,7 @@ func withSmallDisk(t *testing.T, size int64, l load, fn func(d *smallDisk)) {
 
 var historyWarning = regexp.MustCompile(`level=WARN.*history.* jobs=(\d+)`)
 
-// Write gets the log.
+// Write gets the logger's output.
 func (d *smallDisk) Write(line []byte) (int, error) {
 	if match := historyWarning.FindSubmatch(line); match != nil {
 		d.mu.Lock()
@@ -121,7 +121,7 @@ func (d *smallDisk) wantDrained() {
 	kit.Eq(d, "jobs that have run", d.handled.Load(), int64(d.sent))
 }
 
-// history counts the finished jobs that are listed, and checks that the log has counted all others.
+// history counts the finished jobs that are listed, and checks that the warnings have counted all others.
 func (d *smallDisk) history() (jobs int) {
 	d.Helper()
 	for _, q := range d.open {

@@ -28,11 +28,11 @@ import (
 //     only the undos that have a token run. An undo has a token if its record contains one, or if the handler's own goroutine has called
 //     Token since its previous Undo. So never register an undo that finds its effect by the job's id right after a call of Token.
 //     Children of the dead job that succeed later also run only their undos with a token.
-//   - An undo is late if the id of its job, or of a job above it, has a later job that has not waited for the undo. The log and the
-//     timeline say so. Unless each undo finds its effect by the token, set stream.QueueConfig.HoldLateUndos.
-//   - A dropped undo is logged, unless its workflow or its round has succeeded. The log gets ten such lines a minute, each with ten
-//     names, and counts the rest. A job's timeline lists its last 200 dropped undos, for QueueConfig.KeepFinished and while the disk has
-//     room. Undos that are lost with their topic or queue, or through SetOffsets, get one line for each partition, and are in no
+//   - An undo is late if the id of its job, or of a job above it, has a later job that has not waited for the undo. That is logged, and
+//     the timeline says so. Unless each undo finds its effect by the token, set stream.QueueConfig.HoldLateUndos.
+//   - A dropped undo is logged, unless its workflow or its round has succeeded. The logger gets ten such lines a minute, each with ten
+//     names, and a count of the rest. A job's timeline lists its last 200 dropped undos, for QueueConfig.KeepFinished and while the disk
+//     has room. Undos that are lost with their topic or queue, or through SetOffsets, get one line for each partition, and are in no
 //     timeline.
 //   - A dead undo blocks the remaining undos until it is run again, cancelled, or removed after KeepDead. An undo that its topic refuses,
 //     such as for its size, blocks them until the topic's settings are changed. Both cases are logged.

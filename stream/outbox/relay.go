@@ -56,8 +56,8 @@ func isAny(err error, kinds []error) bool {
 // Call Notify there after you have changed rows with SQL of your own.
 //
 // Behind a slow link, the relay sends fewer rows at a time. A single row must cross the link within Producer.TransactionTimeout
-// (10 s), which at 128 kbit/s is less than 160 kB. A larger row holds up the later ones until you raise that setting, and the log
-// names it.
+// (10 s), which at 128 kbit/s is less than 160 kB. A larger row holds up the later ones until you raise that setting, and the relay
+// logs which row it is.
 //
 // # Behind a proxy
 //

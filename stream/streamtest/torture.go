@@ -49,7 +49,7 @@ import (
 //   - A Do in a handler is an effect outside the handler's Tx, so a crash can repeat it. The report of a failed run points that out.
 //   - Config.Dir is on the real disk, which the simulated crashes do not touch. Leave it empty, or keep the path in your state so
 //     that the resumed workload uses the same directory.
-//   - Set Config.Logger to a logger that writes to t.Output(), so that only a failed run prints its log.
+//   - Set Config.Logger to a logger that writes to t.Output(), so that only a failed run prints those lines.
 func Torture[S any](
 	t *testing.T, runs int,
 	workload func(t *Trial[S], c stream.Client) error, check func(t *Trial[S], c stream.Client, s *S), opts ...Option,
@@ -69,7 +69,7 @@ func Torture[S any](
 }
 
 // Trial is what one call of a workload or check gets. S is the program's state outside the engine, such as a database.
-// As a testing.TB it works with this package's helpers and with assertion libraries: its log is printed only if the run
+// As a testing.TB it works with this package's helpers and with assertion libraries: its output is printed only if the run
 // fails, Skip ends only the run, and Fatal may be called on any goroutine. It is safe for concurrent use.
 type Trial[S any] struct {
 	testing.TB
@@ -230,7 +230,7 @@ func (c *campaign) run(t *testing.T, runs int) string {
 	t.Helper()
 	failure := c.runUntilFailure(t, runs)
 	if failure == "" {
-		fmt.Fprint(os.Stderr, c.leftUndos) // without -v, the log of a test that passes is hidden
+		fmt.Fprint(os.Stderr, c.leftUndos) // without -v, the output of a test that passes is hidden
 		return ""
 	}
 	return c.leftUndos + failure

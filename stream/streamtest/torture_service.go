@@ -54,7 +54,7 @@ type Service struct {
 
 	// Without lists the kinds of faults that are not tried. See also Fault.At.
 	Without []Fault
-	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's log names the requests that are left.
+	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's output names the requests that are left.
 	// Default: 100.
 	MaxRuns int
 	// Parallel is the number of runs at a time. Set it to 1 if the service needs something for itself, such as a port. Default: 100.

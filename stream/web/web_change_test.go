@@ -40,7 +40,7 @@ func TestChangeOutlastsItsTab(t *testing.T) {
 	}
 }
 
-// A change that fails says so, in its answer and in the log.
+// A change that fails says so, in its answer and to the logger.
 func TestFailedChange(t *testing.T) {
 	var log strings.Builder
 	options := streamtest.WithOptions(stream.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})

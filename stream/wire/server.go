@@ -291,7 +291,7 @@ func (s *Server) start(nc net.Conn, advertise string) error {
 	return nil
 }
 
-// warn logs at most 20 messages a minute, so that clients cannot flood the log.
+// warn logs at most 20 messages a minute, so that clients cannot flood the logger.
 func (s *Server) warn(msg string, args ...any) {
 	w := &s.warnings
 	w.Lock()

@@ -59,7 +59,7 @@ func TestEngineCloseEndsConnections(t *testing.T) {
 	})
 }
 
-// 10 000 broken connections leave no memory behind and do not flood the log. Another client is served meanwhile.
+// 10 000 broken connections leave no memory behind and do not flood the logger. Another client is served meanwhile.
 func TestBrokenConnections(t *testing.T) {
 	run := func(t *testing.T, tcp bool) {
 		r, rng := newRig(t, rigConfig{tcp: tcp}), kit.Rand(t)

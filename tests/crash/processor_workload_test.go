@@ -62,7 +62,7 @@ func playProcessor(t *testing.T, seed uint64, counts map[string]int) {
 	defer func() {
 		w.shutDown()
 		if t.Failed() {
-			t.Logf("the log of seed %d (remote: %v):\n%s", seed, w.isRemote, procPanicLine.ReplaceAllString(w.log.String(), ""))
+			t.Logf("the output of seed %d (remote: %v):\n%s", seed, w.isRemote, procPanicLine.ReplaceAllString(w.log.String(), ""))
 		}
 	}()
 

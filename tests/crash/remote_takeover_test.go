@@ -260,7 +260,7 @@ func TestRemoteClaimNeedsItsCheck(t *testing.T) {
 }
 
 // A writer that alone is cut off goes on, and closes once it reaches the store. Its later writes end in superseded/, and
-// the log says so when they replace earlier ones. (R4, R7)
+// it is logged when they replace earlier ones. (R4, R7)
 func TestRemoteWriterCutOff(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
 		writer := s.firstWriter(stream.Remote{})

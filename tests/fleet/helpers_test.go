@@ -25,7 +25,7 @@ import (
 
 var (
 	isWanted     = flag.Bool("fleet", false, "run the tests with real processes; those on Kafka need Java and Maven")
-	keepsLog     = flag.Bool("fleet.log", false, "keep the log of the processes even if the test passes")
+	keepsLog     = flag.Bool("fleet.log", false, "keep the output of the processes even if the test passes")
 	kafkaVersion = flag.String("kafka.version", "", "the version of Kafka")
 )
 
@@ -96,7 +96,7 @@ func newFleet(t *testing.T) *fleet {
 	t.Cleanup(func() {
 		kit.Check(t, file.Close())
 		if t.Failed() || *keepsLog {
-			t.Logf("the log of the processes is %s", file.Name())
+			t.Logf("the output of the processes is %s", file.Name())
 		} else {
 			kit.Check(t, os.Remove(file.Name()))
 		}

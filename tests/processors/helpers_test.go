@@ -15,7 +15,7 @@ import (
 
 var (
 	isWanted     = flag.Bool("processors", false, "run the tests with real processes; those on Kafka need Java and Maven")
-	keepsLog     = flag.Bool("processors.log", false, "keep the log of the processes even if the test passes")
+	keepsLog     = flag.Bool("processors.log", false, "keep the output of the processes even if the test passes")
 	kafkaVersion = flag.String("kafka.version", "", "the version of Kafka")
 )
 

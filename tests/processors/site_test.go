@@ -55,7 +55,7 @@ func newSite(t *testing.T, kafka *realkafka.Cluster, instances, shards int) *sit
 	t.Cleanup(func() {
 		kit.Check(t, file.Close())
 		if t.Failed() || *keepsLog {
-			t.Logf("the log of the processes is %s", file.Name())
+			t.Logf("the output of the processes is %s", file.Name())
 		} else {
 			kit.Check(t, os.Remove(file.Name()))
 		}

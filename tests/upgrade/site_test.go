@@ -48,7 +48,7 @@ func newSite(t *testing.T, p programs, kafka []string) *site {
 	t.Cleanup(func() {
 		kit.Check(t, logFile.Close())
 		if t.Failed() || *keepsLog {
-			t.Logf("the log of the processes is %s", logFile.Name())
+			t.Logf("the output of the processes is %s", logFile.Name())
 		} else {
 			kit.Check(t, os.Remove(logFile.Name()))
 		}

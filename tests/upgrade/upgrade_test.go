@@ -12,7 +12,7 @@ import (
 
 var (
 	isWanted     = flag.Bool("upgrade", false, "run TestBesideTheRelease, which needs git, and for Kafka also Java and Maven")
-	keepsLog     = flag.Bool("upgrade.log", false, "keep the log of the processes even if the test passes")
+	keepsLog     = flag.Bool("upgrade.log", false, "keep the output of the processes even if the test passes")
 	kafkaVersion = flag.String("kafka.version", "", "the version of Kafka")
 )
 

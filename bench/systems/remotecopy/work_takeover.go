@@ -19,7 +19,7 @@ func (t *trial) instance(dir string, rank int64, jobs int) instance {
 	return instance{Dir: t.path(dir), URL: t.url(), Rank: rank, Lease: t.time, ValueSize: t.gen.Size, Jobs: jobs}
 }
 
-// startUntil starts an instance, and waits for messages in its log.
+// startUntil starts an instance, and waits until it has logged some messages.
 func (t *trial) startUntil(in instance, messages ...string) (*child, error) {
 	c, err := t.start(in)
 	if err != nil {

@@ -20,7 +20,7 @@ const (
 	outageLeases = 3
 	// handoverPoll is the longest time between two looks after it has asked for a handover.
 	handoverPoll = 100 * time.Millisecond
-	// progressInterval is the time between two lines in the log about a download.
+	// progressInterval is the time between two logged lines about a download.
 	progressInterval = 5 * time.Second
 	// rankOfRewind is the rank with which a rewind asks for the copy.
 	rankOfRewind = math.MaxInt64
@@ -39,7 +39,7 @@ type standby struct {
 	probedAt time.Time // when a write has succeeded during this silence; zero: none has
 	hasHeard bool      // the head has moved
 	askedIn  int64     // the term whose writer it has asked to hand over
-	toldOf   int64     // the term whose writer the log has told of
+	toldOf   int64     // the term whose writer has been logged
 
 	toldOfOutage bool
 	hasStoodBy   bool // it has had all of the copy

@@ -22,7 +22,7 @@ func WarnOfDoubt(p *ledger.Partition, old *jobtable.Job, e *rules.Event) {
 	if !old.Is(jobtable.HasNotes) {
 		return
 	}
-	ending, found, _ := p.Table.Ending(old.Offset) // only the log depends on these reads
+	ending, found, _ := p.Table.Ending(old.Offset) // only a warning depends on these reads
 	if !found || ending.SkipsUndo {
 		return
 	}

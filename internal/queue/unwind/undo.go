@@ -97,7 +97,7 @@ func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable
 	return true, err
 }
 
-// maxLoggedNames bounds the names of undos in a line of the log.
+// maxLoggedNames bounds the names of undos in one logged line.
 const maxLoggedNames = 10
 
 // nextToDrop returns the newest remaining undo, and whether the verdict drops it. The verdict must not be one that runs all undos.

@@ -16,7 +16,7 @@ import (
 // that outlives its parent gets the parent's verdict. If the child then succeeds, it gets an ending of its own with that verdict. So its
 // undos are treated as if it had handed them over in time.
 
-// The verdicts, with the causes that the log and the timeline give for a dropped undo.
+// The verdicts, with the causes that are logged and noted in the timeline for a dropped undo.
 var (
 	runAll    = jobtable.Verdict{Runs: jobtable.AllUndos}
 	skipped   = jobtable.Verdict{Cause: "an operator has skipped the undos"}

@@ -22,7 +22,7 @@ type Finding struct {
 	To        int64  `json:"to_offset"` // exclusive; equal to From if no records are affected, -1 if unknown
 	Problem   string `json:"problem"`
 	Action    string `json:"action,omitzero"`    // of runnel repair
-	Processor string `json:"processor,omitzero"` // whose state is lost, which runnel repair cannot mend
+	Processor string `json:"processor,omitzero"` // whose state is lost, which runnel repair cannot bring back
 }
 
 // Verify is Engine.Verify. It also notes the indexes that a crash has left incomplete, and runs a StateCheck.

@@ -20,7 +20,7 @@ type feed struct {
 	fetcher  Fetcher
 	isStale  chan struct{} // signals that a fetch has failed
 	failures sync.Map      // from a stream.TopicPartition to the error of its last fetch
-	wasShort atomic.Bool   // the log has told that the cache lacks room
+	wasShort atomic.Bool   // it has been logged that the cache lacks room
 	removed  atomic.Int64  // offsets that have left their logs before they were copied
 
 	failedFetches atomic.Int64

@@ -75,7 +75,7 @@ func TestRowsWaitForTheirTopic(t *testing.T) {
 		w.send(values...)
 		kit.Eq(w.t, "failed rows", w.count("error IS NOT NULL"), len(values))
 		w.wantLogged("rows=200 first=1001")
-		kit.Eq(w.t, "lines in the log", strings.Count(w.warnings(), "\n"), 3)
+		kit.Eq(w.t, "logged lines", strings.Count(w.warnings(), "\n"), 3)
 
 		streamtest.CreateTopic(w.t, w.eng, topic, 1)
 		w.send("newer")
@@ -141,7 +141,7 @@ func TestLargeRows(t *testing.T) {
 	})
 }
 
-// The producer cannot go on after an abort has failed, and that is what the log must say.
+// The producer cannot go on after an abort has failed, and that is what must be logged.
 func TestAbortAfterARefusalFails(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		w.withFaults().failAbort.Store(true)

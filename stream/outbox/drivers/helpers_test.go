@@ -302,7 +302,7 @@ func (w *world) handleAll() (values []string) {
 	return values
 }
 
-// warnings returns the log without the lines that every test causes.
+// warnings returns what was logged, without the lines that every test causes.
 func (w *world) warnings() (text string) {
 	for line := range strings.Lines(w.log.String()) {
 		if !strings.Contains(line, "level=INFO") && !strings.Contains(line, "synchronous=OFF") {
@@ -319,7 +319,7 @@ func (w *world) dropLease() {
 
 func (w *world) wantLogged(text string) {
 	w.t.Helper()
-	kit.Await(w.t, hang, "the log to say "+text, func() bool { return strings.Contains(w.log.String(), text) })
+	kit.Await(w.t, hang, "the logger to say "+text, func() bool { return strings.Contains(w.log.String(), text) })
 }
 
 // column returns the sorted column value of one of the application's tables.

@@ -55,7 +55,7 @@ func TestNamesOfTheFrame(t *testing.T) {
 	}
 }
 
-// Reads reach a standby in spite of their clause. Nothing acts on its answers, and the log or the error names the cause.
+// Reads reach a standby in spite of their clause. Nothing acts on its answers, and a logged line or the error names the cause.
 func TestAnswersOfAStandby(t *testing.T) {
 	replica := startStandby(t)
 	for _, test := range []struct {

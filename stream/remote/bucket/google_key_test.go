@@ -98,7 +98,7 @@ func TestGoogleRefusesTheKey(t *testing.T) {
 			time.Sleep(3*time.Minute + 30*time.Second)
 			kit.Says(t, s.alert(), c.kind, "without its KMS key")
 			kit.Eq(t, "tries of the key", g.keyTries.Load(), 3)
-			kit.Eq(t, "lines in the log", s.log.Count(c.message), 1)
+			kit.Eq(t, "logged lines", s.log.Count(c.message), 1)
 
 			g.key.Store(nil)
 			time.Sleep(time.Minute)

@@ -481,7 +481,7 @@ func followIncarnations(ctx context.Context, eng *stream.Engine, borrow bool, li
 	return nil
 }
 
-// A subdirectory of a file server outlives its topic. Events, the log and Health report it until it is gone, and the
+// A subdirectory of a file server outlives its topic. Events, the logger and Health report it until it is gone, and the
 // name can be used meanwhile.
 func TestHealthOfAPendingDeletion(t *testing.T) {
 	var logged strings.Builder

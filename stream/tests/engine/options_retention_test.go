@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// runLogged is streamtest.Run with a log to look at.
+// runLogged is streamtest.Run with a logger whose output the test can read.
 func runLogged(t *testing.T, o stream.Options, fn func(t *testing.T, eng *stream.Engine, log *kit.Log)) {
 	var log kit.Log
 	o.Logger = log.Logger()

@@ -159,7 +159,7 @@ func TestInterceptorThatPanics(t *testing.T) {
 		kit.Eq(t, verb, ns.take(), []string{"bad sends v", "good sends changed", "bad hears 0", "good hears 0"})
 		for _, s := range []string{"bad in OnSend", "bad in OnAcknowledgement"} {
 			if !strings.Contains(log.String(), s) {
-				t.Errorf("%s: the log does not say %q: %s", verb, s, log.String())
+				t.Errorf("%s: the logger does not say %q: %s", verb, s, log.String())
 			}
 		}
 	}

@@ -304,7 +304,7 @@ func TestArchivedObjects(t *testing.T) {
 		}
 		time.Sleep(time.Hour + 2*time.Minute)
 		kit.Eq(t, "objects found", m.Metrics().Remote.Damaged, int64(len(data)))
-		kit.Eq(t, "the log names the cause", strings.Contains(m.log.String(), "it is archived"), true)
+		kit.Eq(t, "the cause is logged", strings.Contains(m.log.String(), "it is archived"), true)
 		kit.Eq(t, "records", restored(t, g, newest), "a")
 	})
 }

@@ -64,7 +64,7 @@ func TestOpenRestoresAnEmptyDirectory(t *testing.T) {
 		kit.Eq(t, "records", m.openAtOnce().read(events), "a")
 		m.close()
 		kit.Eq(t, "the progress is complete", last.Done > 0 && last.Done == last.Total, true)
-		kit.Eq(t, "the log shows it", strings.Contains(logged.String(), "restoring from the remote copy"), true)
+		kit.Eq(t, "it is logged", strings.Contains(logged.String(), "restoring from the remote copy"), true)
 	})
 }
 

@@ -63,7 +63,7 @@ func newMachine(t *testing.T, store remote.Store) *machine {
 	t.Cleanup(func() {
 		m.kill()
 		if t.Failed() && m.log.String() != "" {
-			t.Logf("the log of a machine:\n%s", &m.log)
+			t.Logf("a machine has logged:\n%s", &m.log)
 		}
 	})
 	return m.use(store)

@@ -42,7 +42,7 @@ func TestHandoverWaitsForTheCopy(t *testing.T) {
 			writer.close()
 			_, rest, _ := strings.Cut(logged.String(), "the handover waits")
 			line, _, _ := strings.Cut(rest, "\n")
-			kit.Eq(t, "the log has the cause", strings.Contains(line, cause), true)
+			kit.Eq(t, "the cause is logged", strings.Contains(line, cause), true)
 		})
 	}
 }
