@@ -23,6 +23,11 @@ const (
 	//     subscribed to the topic, or was added after the oldest of the group's offsets in the topic was committed. An engine
 	//     remembers a group's last subscription while the group is down. A cluster does not.
 	//
+	// The last subscription covers the topics of all members in the group's last run. A member that starts over 5 minutes after the
+	// others counts as newly subscribed. If the subscription or the partition's age is unknown, as for an imported topic, the partition
+	// is read from its end, with a warning and a count in Metrics.SkippedRecords. With ManualCommit, the next run can start at a new
+	// topic's end if the group has polled past its last record, and has then committed only in other topics or has no offsets at all.
+	//
 	// If the record at the position has been removed, the consumer jumps to the log end, past the records that are left. See
 	// Events.RecordsSkipped.
 	ResetLatest Reset = iota

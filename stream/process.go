@@ -58,7 +58,7 @@ import (
 //     the function is fast again, they have 250 and then 500. While batches are reduced, an occasional batch has a different size, to
 //     measure whether larger batches would fit. On a cluster, the time that the output needs to cross the network counts too.
 //   - If a call with a context of 15 minutes returns no permanent error, Process keeps retrying, and makes such long calls less and
-//     less often.
+//     less often. A request that is never answered can delay the recovery by those 15 minutes.
 //   - If the call that opened a connection for later calls times out, open the connection again.
 //   - Go's profile goroutineleak lists a goroutine that waits for nothing but the context of a finished call, although that goroutine
 //     ends with the context. To keep it out of the profile, wait for a derived context: call ctx, cancel := context.WithCancel(ctx)

@@ -118,7 +118,7 @@ type QueueConfig struct {
 	//
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
 	// the filter has its Offset, its ErrorKind or that text as Error, so retrying all dead jobs does not.
-	// Jobs.Cancel and KeepDead dismiss it.
+	// Several run in no fixed order. Jobs.Cancel and KeepDead dismiss it.
 	//
 	// If the queue cannot tell what became of a cancelled parent's id, the child's undos count as late. That is so if the parent has
 	// left the history, or was a child itself.
@@ -133,7 +133,9 @@ type QueueConfig struct {
 	// replacement is refused like a new job.
 	//
 	// With FullQueues, a client may go on for 100 ms and a round trip after the queue is full, and takes up to 10 s to notice a first
-	// bound. On Kafka, the bounds apply only to clients that have the queue open or use Jobs.Enqueue.
+	// bound. On Kafka, the bounds apply only to clients that have the queue open or use Jobs.Enqueue. Without an answer from the
+	// queue's keeper for 2 s, a client goes by the last one. Calls in different processes do not take turns. A record that must pass,
+	// such as a handler's, takes those with it that wait before it in the same producer and partition.
 	MaxOpenJobs int
 	// MaxWait makes the queue full while a new job would wait longer than this for a worker. By default there is no limit.
 	//

@@ -16,6 +16,7 @@
 //   - If a job in time.Local moves to a host in another zone, that is a change of its zone.
 //   - If the host gets another name or address, nothing changes.
 //   - If retention removes the records, nothing changes.
+//   - In the metrics, each job of Run is a producer cron.<Name>. A Scheduler counts in the totals of the unnamed producers.
 //   - If the job's topic is deleted and created again, the next start of cron.Run enqueues the latest tick again, and logs the
 //     earlier ones as missed; a Scheduler does not.
 //   - A job of Run that you take out of the program is still listed, which does no harm. To remove it from the lists, delete its records

@@ -23,7 +23,11 @@ import (
 //   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed after QueueConfig.KeepDead.
 //   - A child that succeeds hands its undos to its parent. If the parent has been cancelled or replaced meanwhile, they run at once. The
 //     next job of the parent's id may be running or done by then, so the undos of a child need a Token.
+//   - In one rare case such a child's undos are dropped, which is logged. A queue records cancelled parents only once one of its jobs
+//     has called Undo, and looks for earlier ones in its history. That fails if the parent has left the history, or is a child itself
+//     and had over 1000 descendants.
 //   - If stream.Jobs.RunNow selects several dead jobs of one id, it revives the last and replaces the others, whose undos run first.
+//     They are late, since they run after the steps that the revived job has saved.
 //   - If a later job of the id is open or may have succeeded, an undo of an earlier, dead job could reverse the later job's work. Then
 //     only the undos that have a token run. An undo has a token if its record contains one, or if the handler's own goroutine has called
 //     Token since its previous Undo. So never register an undo that finds its effect by the job's id right after a call of Token.

@@ -21,6 +21,10 @@
 // .message and .omitted. The dead letter of a window has the headers .window, .start and .end, and the dead letter of a timer has
 // .timer and .due.
 //
+// With or without Strict, the processor logs one warning if one of the first values after a start loses data when it is read: a stored
+// field that the type lacks, or an integer above 2⁵³ in an any, which gets it as a float64. Types that decode themselves are not
+// checked, nor are inputs that contain one.
+//
 // # Time
 //
 // A processor has one clock, which its records advance and which never goes back. A record moves the clock to the earliest of three
@@ -34,6 +38,25 @@
 // processor gives the batches of the empty partitions half a second, and up to 5 s while they keep coming. A call of Wait cuts that
 // short, so flush first. Live traffic with a steady delay does not wait. With Strict, a backlog can take up to half a second longer
 // after a start, in case an import is under way.
+//
+// # Wrong clocks
+//
+// The processor logs these cases, or reports them in [stream.Metrics.Processors]:
+//
+//   - If the wall clock is behind a time that the engine or the processor has seen, as before NTP has set it, records that seem to be
+//     from the future wait for a correction. After 15 minutes they become dead letters. So do unread records that a wrong clock has
+//     stamped, once [Import] has set the processor's clock back.
+//   - If the processor's clock is over a minute ahead of the wall clock, Err is set, which fires the alert RunnelProcessorFailing.
+//   - If it is over an hour ahead, and the processor has windows or timers, all input and timers wait until it is less than an hour
+//     ahead, since records could be late and timers early. View and Update still work. See [Config.NoClockWait].
+//   - If a first record from 1970 has started the clock there, a timer that sets itself again fires for each of its periods up to the
+//     next record. Let the handler reject such times.
+//
+// # Instances without handlers
+//
+// A script can use a service's Name without any handler, to call Update or Erase. It leaves the clock alone, and with Strict also the
+// keys that expire by it. Without Strict it goes by the wall clock: it does not see such keys, and deletes them unless the service has
+// unread records. A timer that it sets fires by the service's clock, so it is late if that clock is behind.
 //
 // # Where the state is
 //

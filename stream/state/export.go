@@ -17,7 +17,9 @@ import (
 type ExportOptions struct {
 	// Cache takes the state from the Config.Dir of a stopped instance, after the state topic was damaged or deleted. If that has several
 	// caches, such as <Name>.state and <Name>.kept, give the path of one. The cache is checked against its digest, and is not changed.
-	// A shard of which the directory has no cache is taken from the state topic, with a warning.
+	//
+	// With shards, copy one cache of each shard that has lost state into one directory. Shard 3 has <Name>@3.state, and shard 0
+	// <Name>.state. A shard of which the directory has no cache is taken from the state topic, with a warning.
 	Cache string
 	// AcceptLoss exports what a damaged state topic still has. Keys may then be missing, have older values, or be back after a deletion.
 	AcceptLoss bool
