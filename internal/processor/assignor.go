@@ -12,13 +12,13 @@ import (
 
 // This file makes a membership the assignor of its consumer, which carries the reports and the plans of package spread.
 
-var _ group.Planner = (*membership)(nil)
+var _ group.Planner = (*member)(nil)
 
-func (m *membership) Name() string      { return kafka.ShardsAssignor }
-func (m *membership) Cooperative() bool { return true }
+func (m *member) Name() string      { return kafka.ShardsAssignor }
+func (m *member) Cooperative() bool { return true }
 
 // Assign gives the owner of each shard the shard's partitions, in the topics that this owner reads.
-func (m *membership) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+func (m *member) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
 	var converted []group.Member
 	for _, member := range members {
 		converted = append(converted, group.Member(member))
@@ -35,14 +35,14 @@ func (m *membership) Assign(members []stream.GroupMember, partitions map[string]
 	return assignment
 }
 
-func (m *membership) Plan(members []group.Member) []byte {
+func (m *member) Plan(members []group.Member) []byte {
 	plan, _ := m.makePlan(members)
 	return plan.Encode()
 }
 
 // makePlan leaves out a member without a report. If an instance has joined again while the group still has its old member, only one of
 // the two counts, until the old one's session ends.
-func (m *membership) makePlan(members []group.Member) (_ spread.Plan, byInstance map[string]group.Member) {
+func (m *member) makePlan(members []group.Member) (_ spread.Plan, byInstance map[string]group.Member) {
 	byInstance = map[string]group.Member{}
 	reports := map[string]spread.Member{}
 	for _, member := range members {
@@ -54,13 +54,13 @@ func (m *membership) makePlan(members []group.Member) (_ spread.Plan, byInstance
 	return spread.Make(slices.Collect(maps.Values(reports)), len(m.family.shards)), byInstance
 }
 
-func (m *membership) Attach(rebalance func()) {
+func (m *member) Attach(rebalance func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.rebalance = rebalance
 }
 
-func (m *membership) Report() []byte {
+func (m *member) Report() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	report, _ := m.survey()
@@ -69,7 +69,7 @@ func (m *membership) Report() []byte {
 }
 
 // Follow keeps the last plan if the new one is of no use. An engine can also show a new member a plan from before its join.
-func (m *membership) Follow(encoded []byte) {
+func (m *member) Follow(encoded []byte) {
 	if len(encoded) == 0 {
 		return
 	}

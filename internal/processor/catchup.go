@@ -45,7 +45,7 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 		return err
 	}
 	reason := p.Explain(stream.TopicPartition{})
-	if s := p.host.board.read(); reason == "" && s.isOwner && len(s.program.inputs) == 0 {
+	if s := p.host.monitor.read(); reason == "" && s.isOwner && len(s.program.inputs) == 0 {
 		reason = "; no instance with inputs is running"
 	}
 	return fmt.Errorf("%w%s", err, reason)
@@ -58,7 +58,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	for idleWaits := 0; err == nil && len(left) > 0; {
 		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
-		_ = h.board.await(limited, func(s *status) bool { // an error that matters is returned below
+		_ = h.monitor.await(limited, func(s *status) bool { // an error that matters is returned below
 			left, hasAdvanced = advance(left, s.position)
 			isDrained = s.isDrained()
 			isReplaced = needsOwner && s.knowsOtherOwner()
@@ -85,19 +85,19 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		case errors.Is(found, errUnread) && isDrained:
 			err = fmt.Errorf("%w: %v", fault.ErrDrained, found)
 		default: // the processor meets any other error too
-			err = cmp.Or(h.board.read().ended, ctx.Err())
+			err = cmp.Or(h.monitor.read().ended, ctx.Err())
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return h.whole.board.awaitLookups(ctx)
+	return h.whole.monitor.awaitLookups(ctx)
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
 func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 	for failures := 1; ; failures++ {
-		loaded, err := h.board.awaitState(ctx)
+		loaded, err := h.monitor.awaitState(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -26,7 +26,7 @@
 // The owner fences the last one, loads the state,
 // finds the offsets at which the inputs continue, and begins a term (owner.go, positions.go, serve.go). The loop asks the merge what
 // is next, and calls the handler (loop.go, attempt.go) or lets the fetcher read (fetch.go, ends.go, ahead.go). The committer seals the
-// calls as a batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a board, where callers wait
+// calls as a batch, and commits that while the next one fills (batch.go, commit.go). All parts report on a monitor, where callers wait
 // (status.go).
 //
 // Shards are processors that share a directory, their lookups and a budget of memory (shards.go). In place of an election, one
@@ -41,6 +41,6 @@
 //   - The cache gets a batch after its commit, and before the next is sealed. So at most one batch is sealed and not applied.
 //   - A view waits for the batches that were committed before it.
 //
-// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, the board's, a cache's. The
-// membership's comes before a board's, and is taken under the locks of a consumer and of a group.
+// Locks are taken in this order: term.turn, term.mu, the client's list of processors, Processor.mu, the monitor's, a cache's. The
+// membership's comes before a monitor's, and is taken under the locks of a consumer and of a group.
 package processor

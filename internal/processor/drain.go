@@ -40,7 +40,7 @@ func (p *Processor) drain(ctx context.Context) error {
 	defer p.host.drains.add(watermark.CaughtUp)()
 
 	var last status
-	err := p.host.board.await(ctx, func(s *status) bool {
+	err := p.host.monitor.await(ctx, func(s *status) bool {
 		last = *s
 		return s.isDrained() || len(s.unhandled) > 0 || s.knowsOtherOwner()
 	})
@@ -114,7 +114,7 @@ func (l *loop) followDrain() {
 		err := fmt.Errorf("%w: %s is not handled; to continue, although closed windows can then open again, %s",
 			fault.ErrDrained, r, l.host.source.Advice().ResetClock())
 		l.host.logger.Error("input has come after Drain", "error", err)
-		l.host.board.publish(func(s *status) { s.refused = err })
+		l.host.monitor.publish(func(s *status) { s.refused = err })
 	}
 }
 

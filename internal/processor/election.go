@@ -26,7 +26,7 @@ var errNotOwner = errors.New("this instance is no longer the owner")
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
 type election struct {
 	host *host
-	mandate
+	membership
 
 	ctx  context.Context // ends with the membership
 	end  context.CancelCauseFunc
@@ -35,8 +35,8 @@ type election struct {
 	done chan struct{}
 }
 
-// mandate is what an owner needs of its group.
-type mandate struct {
+// membership is what an owner needs of its group.
+type membership struct {
 	consumer stream.Consumer
 	// assigned is signalled each time that the owner gets partitions.
 	assigned chan struct{}
@@ -59,7 +59,7 @@ func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream
 
 // joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
 func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
-	e := &election{host: h, done: make(chan struct{}), mandate: mandate{assigned: make(chan struct{}, 1)}}
+	e := &election{host: h, done: make(chan struct{}), membership: membership{assigned: make(chan struct{}, 1)}}
 	var err error
 	e.consumer, err = h.client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.config.lateTopic()}, e))
 	if err != nil {
@@ -88,7 +88,7 @@ func (e *election) poll() error {
 			return err
 		}
 	}
-	e.host.board.publish(func(s *status) { s.isStandby = !s.isOwner })
+	e.host.monitor.publish(func(s *status) { s.isStandby = !s.isOwner })
 	return stayInGroup(e.ctx, e.consumer)
 }
 
@@ -120,7 +120,7 @@ func (e *election) hasOtherOwner() bool {
 
 func (e *election) Assigned(tps []stream.TopicPartition) {
 	e.consumer.Pause(tps...)
-	e.host.board.publish(func(s *status) {
+	e.host.monitor.publish(func(s *status) {
 		s.isOwner = true
 		s.isStandby = false
 	})
@@ -136,7 +136,7 @@ func (e *election) leave() {
 	<-e.done
 	poll.Close(e.consumer)
 	e.win()
-	e.host.board.publish(func(s *status) {
+	e.host.monitor.publish(func(s *status) {
 		s.isOwner = false
 		s.isStandby = false
 	})
@@ -172,7 +172,7 @@ func (o oneOwner) hasInputs(m stream.GroupMember) bool {
 func (o oneOwner) isBetterOwner(m, other stream.GroupMember) bool {
 	owns, otherOwns := len(m.Owned) > 0, len(other.Owned) > 0
 	switch {
-	case o.hasInputs(m) != o.hasInputs(other) && !sabotage.On(sabotage.GuestStaysOwner):
+	case o.hasInputs(m) != o.hasInputs(other) && !sabotage.On(sabotage.PassiveStaysOwner):
 		return o.hasInputs(m)
 	case owns != otherOwns:
 		return owns

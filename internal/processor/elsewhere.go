@@ -38,7 +38,7 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 
 // wholeInputs returns stretches from the start. An instance without inputs takes those of the other members.
 func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
-	topics := slices.Collect(maps.Keys(h.board.read().inputs))
+	topics := slices.Collect(maps.Keys(h.monitor.read().inputs))
 	if len(topics) == 0 {
 		var err error
 		if topics, err = h.assignedInputs(ctx); err != nil {
@@ -83,7 +83,7 @@ func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { r
 func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
 	for tries := 1; ; tries++ {
-		s := h.whole.board.read()
+		s := h.whole.monitor.read()
 		if s.ended != nil {
 			return s.ended
 		}
@@ -108,7 +108,7 @@ func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
 			shard := h.family.ofPartition(left[0].tp.Partition).host
 			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
-				ctx.Err(), shard.shard.Index, shard.board.read().plannedOwner, left[0].tp, left[0].from)
+				ctx.Err(), shard.shard.Index, shard.monitor.read().plannedOwner, left[0].tp, left[0].from)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (h *host) probe(ctx context.Context, left []stretch) (isOver bool, _ error)
 	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
 		return false, nil
 	}
-	s := h.whole.board.read()
+	s := h.whole.monitor.read()
 	offset, isKnown := s.groupPositions(ctx, []stream.TopicPartition{unread.tp})(unread.tp) // the drain may have handled it meanwhile
 	return isKnown && offset <= unread.offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
 }

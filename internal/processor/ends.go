@@ -13,10 +13,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file has how the fetcher learns that a dry partition has no more records, or that it cannot tell for now.
+// This file has how the fetcher learns that a starved partition has no more records, or that it cannot tell for now.
 
 // partitionsToCheck returns the partitions whose ends should be fetched. retried has the holding or failed partitions that are due for
-// another try. If the step needs the end of a dry partition, others has all healthy partitions without a goal, since each would
+// another try. If the step needs the end of a starved partition, others has all healthy partitions without a goal, since each would
 // otherwise need a request of its own when it runs empty.
 func (f *fetcher) partitionsToCheck(step watermark.Step) (retried, others []*partition) {
 	isNeeded := false
@@ -29,7 +29,7 @@ func (f *fetcher) partitionsToCheck(step watermark.Step) (retried, others []*par
 			}
 		case p.failure == nil:
 			others = append(others, p)
-			isNeeded = isNeeded || (step.Action == watermark.FetchEnds && p.isDry() && isOld)
+			isNeeded = isNeeded || (step.Action == watermark.FetchEnds && p.isStarved() && isOld)
 		case !time.Now().Before(p.retryAt):
 			retried = append(retried, p)
 		}
@@ -152,7 +152,7 @@ func (f *fetcher) checkGoals() (hasReached bool) {
 		if p.goalSince.IsZero() {
 			continue
 		}
-		if p.fetched < p.goalOffset && p.isDry() {
+		if p.fetched < p.goalOffset && p.isStarved() {
 			f.updateFetched(p)
 		}
 		if p.fetched >= p.goalOffset {
@@ -196,7 +196,7 @@ func (f *fetcher) noteHolding() {
 		}
 		// While polls are full, a partition may only be waiting for its turn.
 		isOverdue := !since.IsZero() && time.Since(since) >= poll.Patience && (p.merged.IsHolding || time.Since(f.fullAt) >= poll.Patience)
-		p.merged.IsHolding = p.isDry() && (p.failure != nil || isOverdue)
+		p.merged.IsHolding = p.isStarved() && (p.failure != nil || isOverdue)
 		if !p.merged.IsHolding {
 			p.isReported = false
 			continue
@@ -209,6 +209,6 @@ func (f *fetcher) noteHolding() {
 	}
 	if !slices.Equal(holding, f.holding) {
 		f.holding = holding
-		f.host.board.publish(func(s *status) { s.heldInputs = holding })
+		f.host.monitor.publish(func(s *status) { s.heldInputs = holding })
 	}
 }

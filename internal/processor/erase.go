@@ -54,7 +54,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		isPurged := func(s *status) bool {
 			return (s.State != nil && s.Purged >= erasure) || (s.isElsewhere() && !s.hasFiles)
 		}
-		if err := p.host.board.await(ctx, isPurged); err != nil {
+		if err := p.host.monitor.await(ctx, isPurged); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ var errKeptBehind = errors.New("the keys were not erased from a cache that is ke
 // commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
 // errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.
 func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
-	kept := p.host.board.read().kept
+	kept := p.host.monitor.read().kept
 	if kept == nil {
 		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}

@@ -13,7 +13,7 @@ import (
 
 // Explain implements client.Processor.
 func (p *Processor) Explain(tp stream.TopicPartition) string {
-	s := p.host.board.read()
+	s := p.host.monitor.read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
 	name := "the processor"

@@ -17,7 +17,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// host is what all parts of an instance use: its client, its settings, the wall clock, and the board on which they report. It is safe
+// host is what all parts of an instance use: its client, its settings, the wall clock, and the monitor on which they report. It is safe
 // for concurrent use.
 type host struct {
 	client stream.Client
@@ -41,18 +41,18 @@ type host struct {
 	// txnSize limits the batches behind a slow link. It outlasts terms and elections.
 	txnSize *client.TxnSize
 
-	board  *board
-	source *follower.Source
-	warned sync.Map // the keys of warnOnce
-	audit  tables.Audit
-	drains drainRequests
+	monitor *monitor
+	source  *follower.Source
+	warned  sync.Map // the keys of warnOnce
+	audit   tables.Audit
+	drains  drainRequests
 	// waits counts the running calls of Wait. A sender that waits for the effect of its records is not in the middle of an import.
 	waits atomic.Int64
 }
 
 func newHost(c stream.Client, config Config) *host {
 	h := &host{
-		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, board: newBoard(config),
+		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, monitor: newMonitor(config),
 		logger:     client.RateLimitedLogger(config.Logger).With("processor", config.Name),
 		wall:       func() int64 { return time.Now().UnixMilli() },
 		latestWall: func() int64 { return form.None },
@@ -68,7 +68,7 @@ func newHost(c stream.Client, config Config) *host {
 	h.source = &follower.Source{
 		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,
 		Check: h.checkState, Publish: h.publishFollower,
-		Status: func() follower.Status { return h.board.read().Status },
+		Status: func() follower.Status { return h.monitor.read().Status },
 	}
 	return h
 }
@@ -80,7 +80,7 @@ func (h *host) newShard(shard form.Shard) *host {
 	part.family = h.family
 	part.whole = h
 	part.logger = h.logger.With("shard", shard.Index)
-	part.board.warmthChanged = h.family.changed
+	part.monitor.warmthChanged = h.family.changed
 	part.source.Shard = shard
 	part.source.Budget = h.family.budget
 	part.source.Warming = h.family.warming
@@ -106,9 +106,9 @@ func (h *host) parts() []*Processor {
 
 // publishToAll changes the status of the host and of its parts.
 func (h *host) publishToAll(change func(*status)) {
-	h.board.publish(change)
+	h.monitor.publish(change)
 	for _, p := range h.parts() {
-		p.host.board.publish(change)
+		p.host.monitor.publish(change)
 	}
 }
 
@@ -116,7 +116,7 @@ func (h *host) publishToAll(change func(*status)) {
 func (h *host) publishFollower(change func(*follower.Status)) {
 	var now follower.Status
 	isSame := true
-	h.board.publish(func(s *status) {
+	h.monitor.publish(func(s *status) {
 		lookups, wasTroubled := s.Lookups, s.hasLookupTrouble()
 		change(&s.Status)
 		now = s.Status

@@ -47,7 +47,7 @@ type inputs struct {
 	host       *host
 	merge      *watermark.Merge
 	partitions []*partition        // in the order of the merge's
-	foreign    watermark.Partition // stands for all inputs of the program whose guest this is
+	foreign    watermark.Partition // on a passive owner, it stands for all inputs of the program that has the handlers
 	byName     map[stream.TopicPartition]*partition
 	bytes      int          // of the records that wait
 	needsSweep bool         // a partition has run empty since the last sweep
@@ -70,7 +70,7 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 			in.moved = append(in.moved, p)
 		}
 	}
-	if clock.Role == watermark.Guest {
+	if clock.Role == watermark.Passive {
 		in.foreign.Topic = new(watermark.Topic)
 		merged = append(merged, &in.foreign)
 	}
@@ -97,14 +97,14 @@ func (in *inputs) add(r *record, wall int64) {
 		p.last.next = r
 	}
 	p.last = r
-	if p.isDry() {
+	if p.isStarved() {
 		in.findEvent(p, r, wall)
 		in.showFirst(p)
 	}
 }
 
-// isDry reports whether no record with a time waits, so that only the partition's end can show that it has no earlier one.
-func (p *partition) isDry() bool { return p.nextEvent == nil }
+// isStarved reports whether no record with a time waits, so that only the partition's end can show that it has no earlier one.
+func (p *partition) isStarved() bool { return p.nextEvent == nil }
 
 // earliest returns the record that is next, or nil.
 func (in *inputs) earliest() *record {
@@ -135,7 +135,7 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	}
 	if r == p.nextEvent {
 		in.findEvent(p, p.first, wall)
-		if p.isDry() && !p.goalSince.IsZero() {
+		if p.isStarved() && !p.goalSince.IsZero() {
 			p.goalSince = time.Now() // only now is it waited for
 		}
 	}
@@ -162,7 +162,7 @@ func (in *inputs) showFirst(p *partition) {
 	first := p.first.merged
 	switch {
 	case !first.IsTimeless:
-	case !p.isDry():
+	case !p.isStarved():
 		first.At = min(first.Timestamp, p.nextEvent.merged.At)
 		first.Timestamp = min(first.Timestamp, p.nextEvent.merged.Timestamp) // which decides between records of equal time
 	case p.isPaused: // the next event is fetched only when there is room
@@ -170,7 +170,7 @@ func (in *inputs) showFirst(p *partition) {
 	default:
 		first.At = first.Timestamp
 	}
-	in.merge.SetFirst(&p.merged, first, p.isDry())
+	in.merge.SetFirst(&p.merged, first, p.isStarved())
 }
 
 // move sets a partition's position. It needs term.mu.

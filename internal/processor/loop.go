@@ -26,12 +26,12 @@ type loop struct {
 	failures *failures
 	wallWait *wallWait
 	drain    drainProgress
-	guest    guest
+	passive  passive
 
 	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last waited for
 	// the commit of such a batch. It is nil if there is none.
 	feedback  *batch
-	lastFired tables.Listing
+	lastFired tables.DueKey
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
@@ -48,7 +48,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		return err
 	}
 	defer l.fetcher.close()
-	defer l.host.board.publish(func(s *status) {
+	defer l.host.monitor.publish(func(s *status) {
 		s.unhandled = nil
 		s.awaited = nil
 		s.refused = nil
@@ -86,8 +86,8 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 // satisfy does one thing towards a step of FetchEnds or Wait. Ends count only if they cover what the handlers have sent to their
 // own inputs.
 func (l *loop) satisfy(ctx context.Context, need watermark.Step) error {
-	if need.Action == watermark.FetchEnds && l.term.clock.Role == watermark.Guest {
-		need = l.guest.checkInputs(ctx, l.term)
+	if need.Action == watermark.FetchEnds && l.term.clock.Role == watermark.Passive {
+		need = l.passive.checkInputs(ctx, l.term)
 	}
 	if need.Action != watermark.FetchEnds || l.feedback == nil {
 		return l.fetcher.fetch(ctx, need)
@@ -101,7 +101,7 @@ func (l *loop) satisfy(ctx context.Context, need watermark.Step) error {
 	l.feedback = nil
 	l.merge.HasFeedback = false
 	l.merge.ForgetEnds()
-	if l.merge.IsWhole() { // each partition has a record waiting
+	if l.merge.HasReadToEnds() { // each partition has a record waiting
 		return nil
 	}
 	need.Ends.Round = l.merge.Round
@@ -121,7 +121,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 		return nil, err
 	}
 
-	if t.clock.LastTimer != 0 && t.clock.Role != watermark.Guest && !t.state.MayHaveTimers() {
+	if t.clock.LastTimer != 0 && t.clock.Role != watermark.Passive && !t.state.MayHaveTimers() {
 		t.clock.LastTimer = 0
 	}
 
@@ -204,11 +204,11 @@ func (l *loop) showAwaited(indexes []int) {
 	for _, index := range indexes {
 		tps = append(tps, l.term.inputs.partitions[index].tp)
 	}
-	l.host.board.publish(func(s *status) { s.awaited = tps })
+	l.host.monitor.publish(func(s *status) { s.awaited = tps })
 }
 
-// findDue returns the first listing, and what the merge needs to know of it.
-func (l *loop) findDue() (tables.Listing, watermark.Due, error) {
+// findDue returns the first due key, and what the merge needs to know of it.
+func (l *loop) findDue() (tables.DueKey, watermark.Due, error) {
 	call, first, err := l.term.state.Next(!l.merge.WallStandsIn())
 	due := watermark.Due{First: first.At, Blocking: call.At, HasBegun: first.IsWith(l.lastFired)}
 	due.LacksHandler = l.merge.IsDraining() && l.term.state.MayHaveUnhandled()
@@ -240,10 +240,10 @@ func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
 	return nil
 }
 
-// fire acts on a listing whose time has come.
-func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) error {
+// fire acts on a due key whose time has come.
+func (l *loop) fire(ctx context.Context, dueKey tables.DueKey, now int64) error {
 	t := l.term
-	entry, err := t.state.Take(listing)
+	entry, err := t.state.Take(dueKey)
 	if err != nil {
 		return err
 	}
@@ -257,7 +257,7 @@ func (l *loop) fire(ctx context.Context, listing tables.Listing, now int64) erro
 	// A lower Grace can make windows overdue. The handler of each then still finds the windows open that close after its own.
 	closed := t.clock.Closed
 	if entry.Handled.Kind == form.KindWindow {
-		closed = min(closed, listing.At-1)
+		closed = min(closed, dueKey.At-1)
 	}
 	handler := t.program.due[dueName{entry.Handled.Kind, entry.Handled.Name}]
 	goal := t.clock.Unheld(l.wall)
@@ -279,13 +279,13 @@ func (l *loop) planWake(need *watermark.Step) error {
 		now = t.clock.Unheld(l.host.wall())
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {
-		if t.clock.Role != watermark.Guest { // a script that followed this advice would move the clock
+		if t.clock.Role != watermark.Passive { // a script that followed this advice would move the clock
 			l.host.logger.Warn("windows or timers are due, but have no handler and are kept; call Handle for them before Run", "due", name)
 		}
 	})
 	if !slices.Equal(names, l.unhandled) {
 		l.unhandled = names
-		l.host.board.publish(func(s *status) { s.unhandled = names })
+		l.host.monitor.publish(func(s *status) { s.unhandled = names })
 	}
 	if need != nil && t.inputs.earliest() == nil { // the clock does not advance by itself while a record waits
 		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))

@@ -25,7 +25,7 @@ const (
 // while the plan says so, and the group has given it the shard's partitions. The group withholds those until the last owner has stopped.
 //
 // It is the listener of its consumer, and its assignor (assignor.go).
-type membership struct {
+type member struct {
 	family  *Shards
 	host    *host
 	program *program
@@ -43,16 +43,16 @@ type membership struct {
 	}
 }
 
-func newMembership(family *Shards, p *program) *membership {
+func newMember(family *Shards, p *program) *member {
 	h := family.whole.host
-	m := &membership{family: family, host: h, program: p, topics: h.groupTopics(p)}
+	m := &member{family: family, host: h, program: p, topics: h.groupTopics(p)}
 	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.config.Address)}
 	m.mu.partitions = map[stream.TopicPartition]bool{}
 	return m
 }
 
 // run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
-func (m *membership) run(outer context.Context) error {
+func (m *member) run(outer context.Context) error {
 	if err := m.host.prepareTopics(outer, m.program); err != nil {
 		return err
 	}
@@ -62,8 +62,8 @@ func (m *membership) run(outer context.Context) error {
 	}
 	defer poll.Close(consumer)
 	m.change(func() { m.mu.consumer = consumer })
-	m.host.board.publish(func(s *status) { s.member = consumer })
-	defer m.host.board.publish(func(s *status) { s.member = nil })
+	m.host.monitor.publish(func(s *status) { s.member = consumer })
+	defer m.host.monitor.publish(func(s *status) { s.member = nil })
 
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -81,7 +81,7 @@ func (m *membership) run(outer context.Context) error {
 }
 
 // reportWarmth asks for a rebalance whenever the warm shards are not those of the last report, until ctx ends.
-func (m *membership) reportWarmth(ctx context.Context) {
+func (m *member) reportWarmth(ctx context.Context) {
 	var deadline time.Time // zero: there is nothing to report
 	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.family.changed); {
 		m.mu.Lock()
@@ -104,11 +104,11 @@ func (m *membership) reportWarmth(ctx context.Context) {
 }
 
 // survey returns the instance's report, and whether it is loading a shard. It needs mu.
-func (m *membership) survey() (r spread.Report, isLoading bool) {
+func (m *member) survey() (r spread.Report, isLoading bool) {
 	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0, HasHandlers: m.program.hasHandlers()}
 	m.mu.plan.Repeat(&r)
 	for i, p := range m.family.shards {
-		s := p.host.board.read()
+		s := p.host.monitor.read()
 		isWanted := s.role != nil && !s.isElsewhere()
 		if s.hasFiles {
 			r.Cached = append(r.Cached, i)
@@ -125,7 +125,7 @@ func (m *membership) survey() (r spread.Report, isLoading bool) {
 func (s *status) isWarm() bool { return s.IsWarm && !s.hasFailed && !s.isLoading() && !s.isElsewhere() }
 
 // change calls fn with mu held, and then gives each shard the role that follows.
-func (m *membership) change(fn func()) {
+func (m *member) change(fn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn()
@@ -146,7 +146,7 @@ func (m *membership) change(fn func()) {
 		} else if crew.Has(own) {
 			d = dutyFollow
 		}
-		m.family.shards[i].host.board.publish(func(s *status) {
+		m.family.shards[i].host.monitor.publish(func(s *status) {
 			s.isOwner = d == dutyOwn
 			s.isStandby = crew.Owner != own
 			s.isMoving = crew.Owner != crew.Target && crew.Target == own
@@ -157,7 +157,7 @@ func (m *membership) change(fn func()) {
 }
 
 // hasPartitionsOf needs mu.
-func (m *membership) hasPartitionsOf(shard int) bool {
+func (m *member) hasPartitionsOf(shard int) bool {
 	isMissing := func(topic string) bool {
 		return !m.mu.partitions[stream.TopicPartition{Topic: topic, Partition: int32(shard)}]
 	}
@@ -165,7 +165,7 @@ func (m *membership) hasPartitionsOf(shard int) bool {
 }
 
 // setDuty needs mu.
-func (m *membership) setDuty(s *status, shard int, d duty) {
+func (m *member) setDuty(s *status, shard int, d duty) {
 	if s.role != nil && s.role.duty == d {
 		return
 	}
@@ -174,14 +174,14 @@ func (m *membership) setDuty(s *status, shard int, d duty) {
 	}
 	s.role = newRole(d)
 	s.hasFiles = s.hasFiles || d != dutyNone
-	s.role.mandate = mandate{consumer: m.mu.consumer, assigned: make(chan struct{}, 1)}
+	s.role.membership = membership{consumer: m.mu.consumer, assigned: make(chan struct{}, 1)}
 	s.role.resign = func() {
 		m.change(func() { m.mu.resigned = append(m.mu.resigned, shard) })
 		m.askForRebalance()
 	}
 }
 
-func (m *membership) askForRebalance() {
+func (m *member) askForRebalance() {
 	m.mu.Lock()
 	rebalance := m.mu.rebalance
 	m.mu.Unlock()
@@ -190,21 +190,21 @@ func (m *membership) askForRebalance() {
 	}
 }
 
-func (m *membership) Assigned(tps []stream.TopicPartition) {
-	if member := m.host.board.read().member; member != nil {
+func (m *member) Assigned(tps []stream.TopicPartition) {
+	if member := m.host.monitor.read().member; member != nil {
 		member.Pause(tps...)
 	}
 	m.change(func() {
 		for _, tp := range tps {
 			m.mu.partitions[tp] = true
-			if s := m.family.ofPartition(tp.Partition).host.board.read(); s.isOwner {
-				chans.Signal(s.role.mandate.assigned)
+			if s := m.family.ofPartition(tp.Partition).host.monitor.read(); s.isOwner {
+				chans.Signal(s.role.membership.assigned)
 			}
 		}
 	})
 }
 
-func (m *membership) Revoked(tps []stream.TopicPartition) {
+func (m *member) Revoked(tps []stream.TopicPartition) {
 	m.Lost(tps)
 	var shards []*Processor
 	for _, tp := range tps {
@@ -213,7 +213,7 @@ func (m *membership) Revoked(tps []stream.TopicPartition) {
 	m.awaitLastCommits(shards, handoverPatience)
 }
 
-func (m *membership) Lost(tps []stream.TopicPartition) {
+func (m *member) Lost(tps []stream.TopicPartition) {
 	m.change(func() {
 		for _, tp := range tps {
 			delete(m.mu.partitions, tp)
@@ -222,14 +222,14 @@ func (m *membership) Lost(tps []stream.TopicPartition) {
 }
 
 // awaitLastCommits waits until those of some shards that the instance no longer owns have stopped writing.
-func (m *membership) awaitLastCommits(shards []*Processor, patience time.Duration) {
+func (m *member) awaitLastCommits(shards []*Processor, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, p := range shards {
-		if p.host.board.await(ctx, func(s *status) bool { return s.isOwner || !s.isWriting }) == nil {
+		if p.host.monitor.await(ctx, func(s *status) bool { return s.isOwner || !s.isWriting }) == nil {
 			continue
 		}
 		p.host.logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
-		p.host.board.publish(func(s *status) { s.IsWarm = s.IsWarm && !s.isWriting }) // it does not follow the log until then
+		p.host.monitor.publish(func(s *status) { s.IsWarm = s.IsWarm && !s.isWriting }) // it does not follow the log until then
 	}
 }

@@ -14,12 +14,12 @@ import (
 
 // This file implements client.Processor, for the client's metrics and for the test kit.
 
-func (p *Processor) IsOwner() bool { return p.host.board.read().isOwner }
+func (p *Processor) IsOwner() bool { return p.host.monitor.read().isOwner }
 
-func (p *Processor) HasEnded() bool { return p.host.board.read().ended != nil }
+func (p *Processor) HasEnded() bool { return p.host.monitor.read().ended != nil }
 
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	s := p.host.board.read()
+	s := p.host.monitor.read()
 	m := p.metricsOf(&s)
 	if s.State != nil && !m.IsReader {
 		tps := p.host.inputPartitions(&s)
@@ -120,7 +120,7 @@ func lagOf(tps []stream.TopicPartition, position positions, ends stream.Offsets)
 }
 
 func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
-	s := p.host.board.read()
+	s := p.host.monitor.read()
 	switch {
 	case s.ended != nil:
 		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.ended)
@@ -135,7 +135,7 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 		}
 	}
 	var settled client.Settlement
-	err := p.host.board.await(ctx, func(s *status) bool {
+	err := p.host.monitor.await(ctx, func(s *status) bool {
 		settled = client.Settlement{Checkpoints: map[int]int64{p.host.shard.Index: s.Checkpoint.Number}, Fired: s.fired}
 		return s.Checkpoint.Number >= s.Committed
 	})

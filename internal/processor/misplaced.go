@@ -48,7 +48,7 @@ func (r *record) checkPlace(h *host) error {
 // ruledOut returns the partitioners that a shard of this instance would refuse.
 func (h *host) ruledOut() (names []string) {
 	for _, shard := range h.family.shards {
-		names = append(names, shard.host.board.read().Checkpoint.RuledOut...)
+		names = append(names, shard.host.monitor.read().Checkpoint.RuledOut...)
 	}
 	return names
 }

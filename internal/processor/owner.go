@@ -18,14 +18,14 @@ import (
 
 // owner is an instance that has won an election. It holds what lasts from one term to the next. Only the goroutine of Run changes it.
 type owner struct {
-	host     *host
-	program  *program
-	store    *follower.Store
-	follower *follower.Follower
-	outputs  expectedOutputs
-	wallWait *wallWait
-	mandate  mandate
-	producer stream.Producer
+	host       *host
+	program    *program
+	store      *follower.Store
+	follower   *follower.Follower
+	outputs    expectedOutputs
+	wallWait   *wallWait
+	membership membership
+	producer   stream.Producer
 
 	watching int64 // see watermark.Clock; 0: it begins with the next term
 	failures failures
@@ -158,5 +158,5 @@ func (o *owner) noteFailedCommit(err error) {
 	o.needsCheckpoint = true
 	o.watching = 0 // producers may have had the same failure
 	o.host.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
-	o.host.board.publish(func(s *status) { s.Failure = err })
+	o.host.monitor.publish(func(s *status) { s.Failure = err })
 }

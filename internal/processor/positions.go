@@ -34,7 +34,7 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 
 func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
 	tps := o.host.shard.Partitions(topic.Name, topic.Partitions)
-	committed, err := o.mandate.consumer.Committed(ctx, tps...)
+	committed, err := o.membership.consumer.Committed(ctx, tps...)
 	if err != nil {
 		return nil, err
 	}

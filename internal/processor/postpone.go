@@ -29,7 +29,7 @@ func (l *loop) mayPass(r *record, wall int64) bool {
 		return false
 	}
 	for _, p := range l.term.inputs.partitions {
-		if !p.isDry() { // it may have the same flaw
+		if !p.isStarved() { // it may have the same flaw
 			p.nextEvent.hasWaited = true
 		}
 	}

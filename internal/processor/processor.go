@@ -79,12 +79,12 @@ func (p *Processor) beginRun() (*run, error) {
 		return nil, fault.Invalid("processor %s is running already; each instance needs a call of New", p.host.config.Name)
 	}
 	if err := errors.Join(p.mu.mistakes...); err != nil {
-		p.host.board.publish(func(s *status) { s.ended = err })
+		p.host.monitor.publish(func(s *status) { s.ended = err })
 		return nil, err
 	}
 	p.mu.isRunning = true
 	r := &run{host: p.host, program: p.mu.program.clone(), outputs: expectedOutputs{}}
-	p.host.board.publish(func(s *status) {
+	p.host.monitor.publish(func(s *status) {
 		s.program = r.program
 		s.ended = nil
 	})
@@ -95,5 +95,5 @@ func (p *Processor) endRun(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.isRunning = false
-	p.host.board.publish(func(s *status) { *s = status{Status: follower.Status{Checkpoint: s.Checkpoint}, ended: err} })
+	p.host.monitor.publish(func(s *status) { *s = status{Status: follower.Status{Checkpoint: s.Checkpoint}, ended: err} })
 }

@@ -28,7 +28,7 @@ func (p *Processor) explainToReader(ctx context.Context, err error) error {
 
 // learnInput checks that the processor reads a topic, and shows the topic in the status.
 func (h *host) learnInput(ctx context.Context, topic string) error {
-	s, err := h.board.awaitState(ctx)
+	s, err := h.monitor.awaitState(ctx)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 
 	limited, cancel := context.WithTimeout(ctx, inputPatience)
 	defer cancel()
-	err = h.board.await(limited, func(s *status) bool {
+	err = h.monitor.await(limited, func(s *status) bool {
 		if s.State == nil || s.program.inputs[topic] != nil {
 			return true
 		}
@@ -60,7 +60,7 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 	} else if !fault.IsAny(err, kafka.ErrAccessDenied, stream.ErrUnknownTopic) {
 		return err
 	}
-	h.board.publish(func(s *status) {
+	h.monitor.publish(func(s *status) {
 		inputs := map[string]stream.TopicInfo{}
 		maps.Copy(inputs, s.inputs)
 		inputs[topic] = info
@@ -71,7 +71,7 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 
 // catchUpAsReader waits for what the state topic, the inputs and the lookups have now.
 func (h *host) catchUpAsReader(ctx context.Context) error {
-	if _, err := h.board.awaitState(ctx); err != nil {
+	if _, err := h.monitor.awaitState(ctx); err != nil {
 		return err
 	}
 	last, err := h.source.Last(ctx)
@@ -79,7 +79,7 @@ func (h *host) catchUpAsReader(ctx context.Context) error {
 		return err
 	}
 	var topics []string
-	if err := h.board.awaitLoaded(ctx, func(s *status) bool {
+	if err := h.monitor.awaitLoaded(ctx, func(s *status) bool {
 		if s.State == nil || s.TopicID != last.TopicID || s.Checkpoint.Number < last.Checkpoint.Number {
 			return false
 		}

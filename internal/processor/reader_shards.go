@@ -32,7 +32,7 @@ func (p *Processor) follow(ctx context.Context, r *run, count int) error {
 	next := newRole(dutyFollow)
 	defer next.end()
 	if count == 1 {
-		p.host.board.publish(func(s *status) { s.role = next })
+		p.host.monitor.publish(func(s *status) { s.role = next })
 		return r.serve(ctx, p.Disk)
 	}
 
@@ -43,7 +43,7 @@ func (p *Processor) follow(ctx context.Context, r *run, count int) error {
 		shard.mu.program = r.program
 	}
 	next.parts = parts
-	p.host.board.publish(func(s *status) { s.role = next })
+	p.host.monitor.publish(func(s *status) { s.role = next })
 
 	instances := internals.ProcessorsOf(p.host.client)
 	instances.Add(p.host.config.Name, parts)

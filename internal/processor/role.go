@@ -21,12 +21,12 @@ const (
 
 // role is a duty for as long as it lasts. Shards and readers have one. Its fields never change.
 type role struct {
-	ctx     context.Context
-	end     context.CancelFunc
-	duty    duty
-	mandate mandate // with dutyOwn
-	resign  func()  // ends dutyOwn until the group confirms it
-	parts   *Shards // of a reader that has found a state with shards
+	ctx        context.Context
+	end        context.CancelFunc
+	duty       duty
+	membership membership // with dutyOwn
+	resign     func()     // ends dutyOwn until the group confirms it
+	parts      *Shards    // of a reader that has found a state with shards
 }
 
 func newRole(d duty) *role {
@@ -39,7 +39,7 @@ func newRole(d duty) *role {
 func (s *status) isElsewhere() bool { return s.role != nil && s.role.duty == dutyNone }
 
 // awaitRole returns the present role.
-func (b *board) awaitRole(ctx context.Context) (r *role, _ error) {
+func (b *monitor) awaitRole(ctx context.Context) (r *role, _ error) {
 	err := b.awaitLoaded(ctx, func(s *status) bool {
 		r = s.role
 		return r != nil && r.ctx.Err() == nil
@@ -53,7 +53,7 @@ func (h *host) inRole(outer context.Context, fn func(context.Context, *role) err
 		return fn(outer, &role{duty: dutyFollow})
 	}
 	for {
-		r, err := h.board.awaitRole(outer)
+		r, err := h.monitor.awaitRole(outer)
 		if err != nil {
 			return err
 		}
@@ -72,11 +72,11 @@ func (h *host) inRole(outer context.Context, fn func(context.Context, *role) err
 // playRoles does what the membership says for a shard, until outer ends or an error is permanent.
 func (r *run) playRoles(outer context.Context) error {
 	if r.host.config.ReadOnly {
-		r.host.board.publish(func(s *status) { s.role = newRole(dutyFollow) })
+		r.host.monitor.publish(func(s *status) { s.role = newRole(dutyFollow) })
 	}
 	for {
 		var next *role
-		if err := r.host.board.await(outer, func(s *status) bool {
+		if err := r.host.monitor.await(outer, func(s *status) bool {
 			next = s.role
 			return next != nil
 		}); err != nil {
@@ -95,14 +95,14 @@ func (r *run) play(ctx context.Context, as *role) error {
 	if as.duty == dutyOwn {
 		return r.own(ctx, as)
 	}
-	forgiving := time.AfterFunc(failureMemory, func() { r.host.board.publish(func(s *status) { s.hasFailed = false }) })
+	forgiving := time.AfterFunc(failureMemory, func() { r.host.monitor.publish(func(s *status) { s.hasFailed = false }) })
 	defer forgiving.Stop()
 	if as.duty == dutyNone {
 		return r.retire(ctx)
 	}
 	err := r.follower.StandBy(ctx)
 	if ctx.Err() == nil { // its copy falls behind
-		r.host.board.publish(func(s *status) { s.IsWarm = false })
+		r.host.monitor.publish(func(s *status) { s.IsWarm = false })
 	}
 	return err
 }
@@ -110,8 +110,8 @@ func (r *run) play(ctx context.Context, as *role) error {
 // own runs the terms of a shard. Where a processor without shards would leave its election, the shard counts as cold. It thus goes to its
 // standby unless it soon commits again, and stays there for failureMemory.
 func (r *run) own(ctx context.Context, as *role) error {
-	r.host.board.publish(func(s *status) { s.isWriting = true })
-	defer r.host.board.publish(func(s *status) {
+	r.host.monitor.publish(func(s *status) { s.isWriting = true })
+	defer r.host.monitor.publish(func(s *status) {
 		s.isWriting = false
 		s.hasFailed = s.hasFailed || ctx.Err() == nil
 	})
@@ -119,7 +119,7 @@ func (r *run) own(ctx context.Context, as *role) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	err := r.newOwner(as.mandate).runTerms(ctx)
+	err := r.newOwner(as.membership).runTerms(ctx)
 	if errors.Is(err, errNotOwner) && chans.Sleep(ctx, retryBackoff.First) { // or the two would keep fencing each other
 		r.host.logger.Info("another instance has written to the shard, so the group is asked for its owner", "cause", err)
 		as.resign()
@@ -138,7 +138,7 @@ func (r *run) retire(ctx context.Context) error {
 	if !isRetired {
 		return r.follower.StandBy(ctx)
 	}
-	r.host.board.publish(func(s *status) { s.hasFiles = !s.isElsewhere() })
+	r.host.monitor.publish(func(s *status) { s.hasFiles = !s.isElsewhere() })
 	<-ctx.Done()
 	return ctx.Err()
 }

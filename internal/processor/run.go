@@ -57,7 +57,7 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 	r.store = follower.NewStore(r.host.source, dir)
 	r.follower = follower.New(r.store)
 	hasFiles := r.host.shard.IsOfMany() && r.store.HasFiles()
-	r.host.board.publish(func(s *status) {
+	r.host.monitor.publish(func(s *status) {
 		s.kept = r.store.Kept
 		s.hasFiles = hasFiles
 	})
@@ -73,16 +73,16 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 
 func (r *run) followLookups(ctx context.Context, dir *follower.Directory) error {
 	lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
-	r.host.board.publish(func(s *status) {
+	r.host.monitor.publish(func(s *status) {
 		s.lookups = lookups
 		s.LookupsServed = 0
 	})
 	return r.retry(ctx, showLookupsFailure, lookups.Follow)
 }
 
-func (r *run) newOwner(m mandate) *owner {
+func (r *run) newOwner(m membership) *owner {
 	return &owner{
-		host: r.host, program: r.program, store: r.store, follower: r.follower, mandate: m, outputs: r.outputs, wallWait: &r.wallWait,
+		host: r.host, program: r.program, store: r.store, follower: r.follower, membership: m, outputs: r.outputs, wallWait: &r.wallWait,
 		failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
 	}
 }
@@ -104,7 +104,7 @@ func (r *run) runElection(outer context.Context) error {
 	defer stopStanding()
 	err = r.retry(untilWon, showFailure, r.follower.StandBy)
 	if ctx.Err() == nil && e.won.Err() != nil {
-		err = r.newOwner(e.mandate).runTerms(ctx)
+		err = r.newOwner(e.membership).runTerms(ctx)
 	}
 	if e.ctx.Err() != nil {
 		return context.Cause(e.ctx)

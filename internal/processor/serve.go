@@ -38,7 +38,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	defer t.endWith(o.store.Cache())()
 	if o.program.hasLookups() {
 		var lookups cache.Cache
-		if err := o.host.board.await(ctx, func(s *status) bool {
+		if err := o.host.monitor.await(ctx, func(s *status) bool {
 			lookups = s.Lookups
 			return lookups != nil
 		}); err != nil {
@@ -53,7 +53,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	t.clock.Watching = o.watching
 
 	c := &committer{
-		host: o.host, term: t, producer: o.producer, member: o.mandate.consumer, store: o.store, outputs: o.outputs,
+		host: o.host, term: t, producer: o.producer, member: o.membership.consumer, store: o.store, outputs: o.outputs,
 		knownTopics: map[string]bool{},
 	}
 	cause := o.serve(t, c)
@@ -68,7 +68,7 @@ func (t *term) endWith(c cache.Cache) (stop func() bool) {
 // loadTerm loads the state, and checks it against the program.
 func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	select {
-	case <-o.mandate.assigned: // the partitions are looked up below
+	case <-o.membership.assigned: // the partitions are looked up below
 	default:
 	}
 	if err := o.loadPastHangingTxns(ctx); err != nil {
@@ -126,10 +126,10 @@ func (o *owner) loadClock() (watermark.Clock, error) {
 		if !hasHadInputs && c.Closed == form.None { // a Ledger has only prepared the state
 			c.Now = form.None
 		}
-	case len(o.program.due) > 0 || sabotage.On(sabotage.GuestMovesClock):
+	case len(o.program.due) > 0 || sabotage.On(sabotage.PassiveMovesClock):
 		c.Role = watermark.Ticker
 	case hasHadInputs:
-		c.Role = watermark.Guest
+		c.Role = watermark.Passive
 	default:
 		c.Role = watermark.Ledger
 	}
@@ -152,7 +152,7 @@ func (o *owner) serve(t *term, c *committer) error {
 		t.end(errExited)
 		defer time.AfterFunc(poll.StopTimeout, giveUp).Stop()
 		background.Wait()
-		o.host.board.publish(func(s *status) { s.term = nil })
+		o.host.monitor.publish(func(s *status) { s.term = nil })
 	}()
 	background.Go(func() { c.commitAll(committing, o.batchLimit) })
 	background.Go(func() { o.endAtNewPartitions(t) })
@@ -170,13 +170,13 @@ func (o *owner) admitUpdates(t *term) {
 	if o.defersUpdates {
 		chans.Sleep(t.ctx, 2*maxBatchAge)
 	}
-	o.host.board.publish(func(s *status) { s.term = t })
+	o.host.monitor.publish(func(s *status) { s.term = t })
 }
 
 func (o *owner) endAtNewPartitions(t *term) {
 	select {
 	case <-t.ctx.Done():
-	case <-o.mandate.assigned:
+	case <-o.membership.assigned:
 		t.end(errNewPartitions)
 	}
 }

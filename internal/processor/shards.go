@@ -82,7 +82,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	}
 	h := whole.host
 	whole.program = runs[0].program
-	h.board.publish(func(st *status) { st.program = whole.program })
+	h.monitor.publish(func(st *status) { st.program = whole.program })
 	dir, err := follower.OpenDirectory(outer, h.source, h.config.Dir, s.whole.Disk)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 		running.Go(func() { stop(whole.followLookups(ctx, dir)) })
 	}
 	if !h.config.ReadOnly {
-		stop(whole.retry(ctx, showGroupFailure, newMembership(s, whole.program).run))
+		stop(whole.retry(ctx, showGroupFailure, newMember(s, whole.program).run))
 	}
 	running.Wait()
 	return cmp.Or(outer.Err(), first())

@@ -44,7 +44,7 @@ func (s *Shards) Ready(ctx context.Context) error {
 		return err
 	}
 	for _, p := range s.shards {
-		if err := p.host.board.awaitLoaded(ctx, func(s *status) bool { return s.isElsewhere() || s.isWarm() }); err != nil {
+		if err := p.host.monitor.awaitLoaded(ctx, func(s *status) bool { return s.isElsewhere() || s.isWarm() }); err != nil {
 			return p.host.about(p.withReason(ctx, err))
 		}
 	}
@@ -54,7 +54,7 @@ func (s *Shards) Ready(ctx context.Context) error {
 // held returns the shards of which the instance should have a copy.
 func (s *Shards) held(ctx context.Context) (held []*Processor, _ error) {
 	for _, p := range s.shards {
-		r, err := p.host.board.awaitRole(ctx)
+		r, err := p.host.monitor.awaitRole(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func drainTogether(ctx context.Context, shards []*Processor) error {
 	}
 	commits := func() (sum int64) {
 		for _, p := range shards {
-			sum += p.host.board.read().Checkpoint.Number
+			sum += p.host.monitor.read().Checkpoint.Number
 		}
 		return sum
 	}

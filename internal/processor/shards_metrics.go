@@ -55,7 +55,7 @@ func (s *Shards) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 	all := client.Settlement{Checkpoints: map[int]int64{}}
 	for _, p := range s.shards {
-		shown := p.host.board.read()
+		shown := p.host.monitor.read()
 		if shown.isElsewhere() {
 			continue
 		}
@@ -75,7 +75,7 @@ func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 // Metrics needs two requests for the lag, however many shards there are.
 func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	h := s.whole.host
-	whole := h.board.read()
+	whole := h.monitor.read()
 	tps := h.inputPartitions(&whole)
 	ofGroup := whole.groupPositions(ctx, tps)
 	ends := h.endsOf(ctx, tps)
@@ -85,7 +85,7 @@ func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		all.LoadLeft = whole.LookupsLeft
 	}
 	for _, p := range s.bestInformed() {
-		shown := p.host.board.read()
+		shown := p.host.monitor.read()
 		m := stream.ProcessorMetrics{IsElsewhere: true, Lag: -1}
 		if !shown.isElsewhere() {
 			m = p.metricsOf(&shown)

@@ -100,8 +100,8 @@ func storedPosition(state cache.Reader, tp stream.TopicPartition) (*form.Positio
 	return &position, err
 }
 
-// board holds the status, and lets goroutines wait for it to change.
-type board struct {
+// monitor holds the status, and lets goroutines wait for it to change.
+type monitor struct {
 	name          string // of the processor
 	isReader      bool
 	warmthChanged chan struct{} // is signalled when a shard gets warm or cold; nil for all else
@@ -112,21 +112,21 @@ type board struct {
 	}
 }
 
-func newBoard(config Config) *board {
-	b := &board{name: config.Name, isReader: config.ReadOnly}
+func newMonitor(config Config) *monitor {
+	b := &monitor{name: config.Name, isReader: config.ReadOnly}
 	b.mu.status.Checkpoint = form.Empty()
 	return b
 }
 
 // read returns a copy of the status.
-func (b *board) read() status {
+func (b *monitor) read() status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.status
 }
 
 // publish changes the status, and wakes the callers that wait for it.
-func (b *board) publish(change func(s *status)) {
+func (b *monitor) publish(change func(s *status)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	wasWarm := b.mu.status.isWarm()
@@ -138,7 +138,7 @@ func (b *board) publish(change func(s *status)) {
 }
 
 // await waits until Run runs and isReady, which is called with the lock held, returns true. Errors: those of Run and of ctx.
-func (b *board) await(ctx context.Context, isReady func(s *status) bool) error {
+func (b *monitor) await(ctx context.Context, isReady func(s *status) bool) error {
 	for {
 		b.mu.Lock()
 		s := &b.mu.status
@@ -159,7 +159,7 @@ func (b *board) await(ctx context.Context, isReady func(s *status) bool) error {
 
 // awaitLoaded is await for a caller that needs the caches. A full disk can keep them from loading, and is then the error. So is damage
 // for a reader, whose Run waits for a repair.
-func (b *board) awaitLoaded(ctx context.Context, isReady func(s *status) bool) error {
+func (b *monitor) awaitLoaded(ctx context.Context, isReady func(s *status) bool) error {
 	var obstacle error
 	err := b.await(ctx, func(s *status) bool {
 		if isReady(s) {
@@ -185,7 +185,7 @@ func withoutEffect(err error) error {
 }
 
 // awaitLookups returns when the lookups, if there are any, have all that was committed before the call.
-func (b *board) awaitLookups(ctx context.Context) error {
+func (b *monitor) awaitLookups(ctx context.Context) error {
 	var asked *follower.Lookups
 	var number int64
 	return b.await(ctx, func(s *status) bool {
@@ -201,7 +201,7 @@ func (b *board) awaitLookups(ctx context.Context) error {
 }
 
 // awaitState returns a status that has a State, or that of a shard which has left the instance.
-func (b *board) awaitState(ctx context.Context) (loaded status, _ error) {
+func (b *monitor) awaitState(ctx context.Context) (loaded status, _ error) {
 	err := b.awaitLoaded(ctx, func(s *status) bool {
 		loaded = *s
 		return s.State != nil || s.isElsewhere()

@@ -126,7 +126,7 @@ func (f *failures) publishStuck() {
 	if st := f.stuck; st != nil && st.cause != nil {
 		report = stuckReport{st.name, st.record, st.since, st.cause}
 	}
-	f.host.board.publish(func(s *status) { s.stuck = report })
+	f.host.monitor.publish(func(s *status) { s.stuck = report })
 }
 
 // postpone lets all input wait for a subject.

@@ -150,7 +150,7 @@ func (h *host) openSender(ctx context.Context, p *program) error {
 	return err
 }
 
-func (h *host) sender() stream.Producer { return h.board.read().sender }
+func (h *host) sender() stream.Producer { return h.monitor.read().sender }
 
 func (h *host) closeSender() {
 	if sender := h.sender(); sender != nil {

@@ -35,7 +35,7 @@ type stretch struct {
 func (h *host) checkAllRead(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
-	s := h.board.read()
+	s := h.monitor.read()
 	if s.State == nil {
 		return cache.ErrEnded
 	}

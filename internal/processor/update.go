@@ -33,7 +33,7 @@ func (h *host) refusalAt(s *status) NotOwner {
 }
 
 func (h *host) notOwner() NotOwner {
-	s := h.board.read()
+	s := h.monitor.read()
 	return h.refusalAt(&s)
 }
 
@@ -91,7 +91,7 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 // awaitTerm returns the term that takes calls. Errors: NotOwner; those of Run and of ctx.
 func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 	var refusal error
-	err := p.host.board.awaitLoaded(ctx, func(s *status) bool {
+	err := p.host.monitor.awaitLoaded(ctx, func(s *status) bool {
 		if t = s.term; t != nil && t.ctx.Err() == nil {
 			return true
 		}

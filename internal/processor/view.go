@@ -58,7 +58,7 @@ type view struct {
 func (v *view) add(ctx context.Context, h *host) error {
 	var refusal error
 	committed := int64(math.MaxInt64) // before the call
-	err := h.board.awaitLoaded(ctx, func(s *status) bool {
+	err := h.monitor.awaitLoaded(ctx, func(s *status) bool {
 		if h.shard.IsOfMany() && s.isStandby && (s.isLoading() || s.isElsewhere() || s.isWriting) {
 			refusal = h.refusalAt(s)
 			return true
@@ -69,7 +69,7 @@ func (v *view) add(ctx context.Context, h *host) error {
 	return cmp.Or(err, refusal)
 }
 
-// open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds the board's lock, so that no cache
+// open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds the monitor's lock, so that no cache
 // is hidden meanwhile. The goroutine of Run handles a cache that has failed.
 func (v *view) open(h *host, s *status) bool {
 	if s.isLoading() {
@@ -123,7 +123,7 @@ func (p *Processor) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 }
 
 func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot, _ error) {
-	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.board.read().State == nil }) {
+	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.monitor.read().State == nil }) {
 		return nil, nil
 	}
 	for _, p := range shards {
@@ -141,7 +141,7 @@ func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot
 
 // latestSnapshot may return nil. An instance that is not the owner gets a moment to read the last commit.
 func (p *Processor) latestSnapshot(ctx context.Context) (state cache.Snapshot) {
-	before := p.host.board.read()
+	before := p.host.monitor.read()
 	limited, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
 	wanted := before.Committed
@@ -150,7 +150,7 @@ func (p *Processor) latestSnapshot(ctx context.Context) (state cache.Snapshot) {
 			wanted = last.Checkpoint.Number
 		}
 	}
-	_ = p.host.board.await(limited, func(s *status) bool { // the caller then loads the state by itself
+	_ = p.host.monitor.await(limited, func(s *status) bool { // the caller then loads the state by itself
 		if s.State != nil && s.Checkpoint.Number >= wanted {
 			state, _ = s.State.Snapshot() // the goroutine of Run handles a cache that has failed
 		}

@@ -19,7 +19,7 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 	}
 	var sender stream.Producer
 	isDrained := false
-	if err := p.host.board.await(ctx, func(s *status) bool {
+	if err := p.host.monitor.await(ctx, func(s *status) bool {
 		sender = s.sender
 		isDrained = s.isDrained()
 		return sender != nil
@@ -57,7 +57,7 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 
 func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) error {
 	var running *program
-	if err := p.host.board.await(ctx, func(s *status) bool {
+	if err := p.host.monitor.await(ctx, func(s *status) bool {
 		running = s.program
 		return true
 	}); err != nil {
@@ -69,7 +69,7 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 		return p.host.errNotRead(receipt.Topic)
 	}
 	if isLookup {
-		if err := p.host.whole.board.awaitLookups(ctx); err != nil || !isInput {
+		if err := p.host.whole.monitor.awaitLookups(ctx); err != nil || !isInput {
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 	p.host.waits.Add(1)
 	defer p.host.waits.Add(-1)
 	isHandled := false
-	err := p.host.board.await(ctx, func(s *status) bool {
+	err := p.host.monitor.await(ctx, func(s *status) bool {
 		offset, isKnown := s.position(tp)
 		isHandled = isKnown && offset > receipt.Offset
 		return isHandled || s.isDrained()

@@ -46,7 +46,7 @@ func (w *watchdog) report() {
 	}
 	report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
 	w.host.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
-	w.host.board.publish(func(s *status) {
+	w.host.monitor.publish(func(s *status) {
 		w.replaced = new(s.stuck)
 		s.stuck = report
 	})
@@ -65,7 +65,7 @@ func (w *watchdog) leave() {
 	if w.replaced == nil {
 		return
 	}
-	w.host.board.publish(func(s *status) {
+	w.host.monitor.publish(func(s *status) {
 		if s.stuck.cause == errSlowCall {
 			s.stuck = *w.replaced
 		}

@@ -74,7 +74,7 @@ func (r *rig) joinEntries() map[string]string {
 		key := string(stored.Key)
 		if stored.Value == nil {
 			delete(entries, key)
-		} else if _, isEntry := form.UserKey(key); isEntry && form.KindOf(key) != form.KindListing {
+		} else if _, isEntry := form.UserKey(key); isEntry && form.KindOf(key) != form.KindDueKey {
 			entries[key] = string(stored.Value)
 		}
 	}

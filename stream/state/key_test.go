@@ -46,16 +46,16 @@ func TestNumberSorts(t *testing.T) {
 func FuzzStoredForm(f *testing.F) {
 	window := form.WindowKey("hourly", "ann\x00", -5)
 	f.Add(window, form.Entry{Due: 7, Listed: 3, Value: []byte("1")}.Encode())
-	f.Add(form.ListingKey(form.ListOf(window, false), window, 3), form.Entry{Due: form.Never}.Encode())
+	f.Add(form.DueKey(form.ListOf(window, false), window, 3), form.Entry{Due: form.Never}.Encode())
 	seen := form.Key(form.KindTable, "seen", "1")
-	f.Add(form.ListingKey(form.ListOf(seen, false), seen, 3), form.Empty().Encode())
-	f.Add(form.ListingKey(form.WallList, seen, 3), form.Entry{Due: 3, Listed: 3, IsByWall: true}.Encode())
+	f.Add(form.DueKey(form.ListOf(seen, false), seen, 3), form.Empty().Encode())
+	f.Add(form.DueKey(form.WallList, seen, 3), form.Entry{Due: 3, Listed: 3, IsByWall: true}.Encode())
 	f.Add(form.ShapeKey("hourly"), form.Shape{Closed: 5, Text: "Gap 1 ms"}.Encode())
 	f.Add(form.PositionKey("events", 1), form.Position{Offset: 5}.Encode())
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		form.UserKey(key)
-		if list, at, entryKey, ok := form.SplitListingKey(key); ok {
-			kit.Eq(t, "listing", form.ListingKey(list, entryKey, at), key)
+		if list, at, entryKey, ok := form.SplitDueKey(key); ok {
+			kit.Eq(t, "due key", form.DueKey(list, entryKey, at), key)
 		}
 		if entry, err := form.ParseEntry(value); err == nil && entry.Due != form.Never {
 			kit.Eq(t, "entry", kit.Must(form.ParseEntry(entry.Encode()))(t), entry)

@@ -283,7 +283,7 @@ func TestErase(t *testing.T) {
 			note, _ := notes.Get(v, "anna")
 			kit.Eq(r, "another key", note, "stays")
 		})
-		kit.Eq(r, "records of the state: a shape, and a key with its listing", r.metrics().Keys, 3)
+		kit.Eq(r, "records of the state: a shape, and a key with its due key", r.metrics().Keys, 3)
 	})
 }
 
@@ -321,7 +321,7 @@ func TestNothingGrowsWithTheHistory(t *testing.T) {
 			})
 			hourly.Handle(p, nil)
 		})
-		const live = 6 * 50 * 150 // an hour of keys, each with its listing
+		const live = 6 * 50 * 150 // an hour of keys, each with its due key
 		var topic, cache int64
 		for range 6 * kit.Size(24, 240) {
 			r.sendMany(50, 10)

@@ -156,7 +156,7 @@ func TestRebalanceAbortsNoCommitOfShards(t *testing.T) {
 		r.spread()
 		r.sendMany(10, 10)
 		kit.Advance(200 * time.Millisecond)
-		r.join("guest", 2, nil)
+		r.join("passive", 2, nil)
 		m.catchUp()
 		kit.Eq(r, "failed commits", r.log.Count("has failed"), 0)
 	})
@@ -216,13 +216,13 @@ func TestShardsWithoutInputs(t *testing.T) {
 // A script gives way to the service, and a deploy can add an input.
 func TestShardsThroughChangesOfInputs(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		guest := r.join("g", 2, nil)
-		guest.wantOwners("gg")
+		passive := r.join("g", 2, nil)
+		passive.wantOwners("gg")
 		old := r.join("a", 2, summing)
 		r.spread()
-		guest.wantOwners("aa")
+		passive.wantOwners("aa")
 		r.sendMany(10, 10)
-		guest.catchUp()
+		passive.catchUp()
 		synctest.Wait()
 		old.wantEach(10, 1)
 
@@ -236,7 +236,7 @@ func TestShardsThroughChangesOfInputs(t *testing.T) {
 			kit.Must(more.Send(r.Context(), next.For(""), fmt.Sprint("k", i), event{N: 1}))(r)
 		}
 		r.spread()
-		guest.wantOwners("ab")
+		passive.wantOwners("ab")
 		old.run.stop()
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 6})
 		r.sendMany(10, 10)
@@ -251,9 +251,9 @@ func TestShardsThroughChangesOfInputs(t *testing.T) {
 func TestScriptLeavesShardsToTimers(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.join("a", 2, func(p *state.Processor) { reminder.Handle(p, printDue) })
-		guest := r.join("g", 2, nil)
+		passive := r.join("g", 2, nil)
 		r.spread()
-		guest.wantOwners("aa")
+		passive.wantOwners("aa")
 	})
 }
 

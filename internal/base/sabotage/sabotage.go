@@ -125,7 +125,7 @@ var All = []Switch{
 	OutputOutsideTxn, StaleCacheTrusted, ExpiryRereads, ScanMissesBatch, UpdateReturnsEarly, FailedCallKept, FailureSetAside,
 	InputBlamed, ClockNotHeld, LongerWindowFirst, LateNotCopied, LookupNotAwaited, OwnerNotFenced, TombstonesPileUp,
 	EraseSparesWindows,
-	TimelessMovesClock, TiesByTopic, NoTimestampCounts, ImportNotAwaited, MaxDelayIgnored, GuestMovesClock, GuestStaysOwner,
+	TimelessMovesClock, TiesByTopic, NoTimestampCounts, ImportNotAwaited, MaxDelayIgnored, PassiveMovesClock, PassiveStaysOwner,
 	LocalHoursInUTC, TimerGraceIgnored, DrainSkipsRollUps,
 }
 
@@ -195,10 +195,10 @@ const (
 	ImportNotAwaited Switch = "import-not-awaited"
 	// MaxDelayIgnored lets the clock pass an input that lags by less than its MaxDelay.
 	MaxDelayIgnored Switch = "max-delay-ignored"
-	// GuestMovesClock lets an instance without handlers store the wall clock.
-	GuestMovesClock Switch = "script-moves-clock"
-	// GuestStaysOwner keeps an instance without inputs as the owner.
-	GuestStaysOwner Switch = "script-stays-owner"
+	// PassiveMovesClock lets an instance without handlers store the wall clock.
+	PassiveMovesClock Switch = "script-moves-clock"
+	// PassiveStaysOwner keeps an instance without inputs as the owner.
+	PassiveStaysOwner Switch = "script-stays-owner"
 	// LocalHoursInUTC cuts windows below a day as if they had no Location.
 	LocalHoursInUTC Switch = "local-hours-cut-in-utc"
 	// TimerGraceIgnored fires a timer at its time, whatever its Grace.

@@ -62,7 +62,7 @@ func writeShard(ctx context.Context, out *bufio.Writer, s *look.Snapshot, shard 
 		case kind.HasEntries():
 			return writeEntry(out, p, number)
 		}
-		return nil // an import makes the listings again
+		return nil // an import makes the due keys again
 	})
 }
 

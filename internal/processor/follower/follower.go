@@ -112,7 +112,7 @@ func (f *Follower) withReader(ctx context.Context, isOwner bool, read func(*read
 
 // errWrongDigest says what to do about a state topic from which no cache can be built.
 func (f *Follower) errWrongDigest() error {
-	wayOut := f.source.Advice().Mend(f.store.dir.pathOf(previousSuffix))
+	wayOut := f.source.Advice().AfterLoss(f.store.dir.pathOf(previousSuffix))
 	if f.source.isRemote() {
 		wayOut = "if the topic has other replicas, make one of them its leader, for example by stopping the present one, since a " +
 			"broker that was away for longer than delete.retention.ms keeps deleted keys; otherwise " + wayOut

@@ -9,8 +9,8 @@ import (
 type Entry struct {
 	// Due is when the key expires, the window ends or the timer fires, or Never. A window's grace is not stored, so that it can change.
 	Due int64
-	// Listed is the time in the entry's listing, or Never if it has none. It may be earlier than Due: an entry that is postponed
-	// keeps its listing until that time has come, which saves a busy key two records for each write.
+	// Listed is the time in the entry's due key, or Never if it has none. It may be earlier than Due: an entry that is postponed
+	// keeps its due key until that time has come, which saves a busy key two records for each write.
 	Listed int64
 	// IsByWall says that a table's key expires by the wall clock. It is then listed in WallList.
 	IsByWall bool
@@ -52,7 +52,7 @@ func ParseEntry(encoded []byte) (Entry, error) {
 	return Entry{Due: due, Listed: listed, IsByWall: encoded[0] == wallEntry, Value: encoded[size:]}, nil
 }
 
-// ListedOf returns Listed and IsByWall of an encoded entry that has a listing, and otherwise Never and false.
+// ListedOf returns Listed and IsByWall of an encoded entry that has a due key, and otherwise Never and false.
 func ListedOf(encoded []byte) (listed int64, isByWall bool) {
 	_, listed, _ = parseHeader(encoded)
 	return listed, listed != Never && encoded[0] == wallEntry

@@ -18,7 +18,7 @@ const (
 	KindTable
 	KindWindow
 	KindTimer
-	KindListing
+	KindDueKey
 
 	// Kinds is one more than the highest Kind.
 	Kinds
@@ -141,7 +141,7 @@ func UserKey(key string) (string, bool) {
 // WallList is the list of the keys of all tables that expire by the wall clock.
 const WallList = "\x00"
 
-// ListOf returns the name of the list that has an entry's listing. Each name of windows or timers has a list of its own, so that a
+// ListOf returns the name of the list that has an entry's due key. Each name of windows or timers has a list of its own, so that a
 // name without a handler does not block the others. All tables share one list, apart from the keys that expire by the wall clock.
 func ListOf(entryKey string, isByWall bool) string {
 	switch {
@@ -153,20 +153,20 @@ func ListOf(entryKey string, isByWall bool) string {
 	return CollectionOf(entryKey)
 }
 
-// ListingKey returns the key that lists an entry for a time.
-func ListingKey(list, entryKey string, at int64) string {
-	return KindListing.Prefix() + list + sortable(at) + entryKey[len(list):]
+// DueKey returns the key that lists an entry for a time.
+func DueKey(list, entryKey string, at int64) string {
+	return KindDueKey.Prefix() + list + sortable(at) + entryKey[len(list):]
 }
 
-// ListingOverhead is by how many bytes the key of a listing is longer than that of its entry.
-const ListingOverhead = 1 + timeBytes
+// DueKeyOverhead is by how many bytes the key of a due key is longer than that of its entry.
+const DueKeyOverhead = 1 + timeBytes
 
-// ListingValue is the value of every listing. It must not be changed.
-var ListingValue = []byte{0}
+// DueKeyValue is the value of every due key. It must not be changed.
+var DueKeyValue = []byte{0}
 
-// SplitListingKey undoes ListingKey. It reports false if the key is not that of a listing.
-func SplitListingKey(key string) (list string, at int64, entryKey string, ok bool) {
-	if KindOf(key) != KindListing || len(key) < 2 {
+// SplitDueKey undoes DueKey. It reports false if the key is not that of a due key.
+func SplitDueKey(key string) (list string, at int64, entryKey string, ok bool) {
+	if KindOf(key) != KindDueKey || len(key) < 2 {
 		return "", 0, "", false
 	}
 	isByWall := key[1:2] == WallList

@@ -43,7 +43,7 @@ type file struct {
 	copied       []string        // the first names whose entries were copied to only some shards
 	composite    []string        // the first names in ByKey that have keys of several parts
 	isRuledOut   bool            // the Partitioner is not the one that has placed the keys
-	hasMovedKeys bool            // one has gone to a shard that is no heir of its own
+	hasMovedKeys bool            // one has gone to a shard that was not split from its own
 
 	entries, dropped int64
 	droppedNames     []string // the first of them
@@ -115,7 +115,7 @@ func (f *file) take(line export.Line) error {
 	case line.Shape != nil && !f.isWanted(line.Shape.Name):
 		return nil
 	}
-	for s := range f.heirsOf(line) {
+	for s := range f.childrenOf(line) {
 		if err := s.inherit(line); err != nil {
 			return err
 		}

@@ -66,8 +66,8 @@ func (im *importer) noteChoices() {
 
 func (f *file) isSplit() bool { return len(f.stages) > f.parents }
 
-// heirsOf yields the stages whose parent is a line's shard, or all if the line names none.
-func (f *file) heirsOf(line export.Line) iter.Seq[*stage] {
+// childrenOf yields the stages whose parent is a line's shard, or all if the line names none.
+func (f *file) childrenOf(line export.Line) iter.Seq[*stage] {
 	step := 1
 	if line.Shard != nil {
 		step = f.parents
@@ -118,7 +118,7 @@ func (f *file) placeEntry(line export.Line) error {
 }
 
 func (f *file) copyEntry(line export.Line) error {
-	for s := range f.heirsOf(line) {
+	for s := range f.childrenOf(line) {
 		if err := s.addEntry(line); err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func (s *stage) addEntry(line export.Line) error {
 	if err := s.addOnce(line, key, entry.Encode()); err != nil || entry.Listed == form.Never {
 		return err
 	}
-	return s.add(form.ListingKey(form.ListOf(key, entry.IsByWall), key, entry.Listed), form.ListingValue)
+	return s.add(form.DueKey(form.ListOf(key, entry.IsByWall), key, entry.Listed), form.DueKeyValue)
 }
 
 // addOnce is add for a key that the file may have twice. An export is sorted, so most keys need no look at the earlier ones.

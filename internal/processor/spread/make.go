@@ -40,7 +40,7 @@ func Make(members []Member, shards int) (p Plan) {
 		return p
 	}
 	highest := slices.MaxFunc(members, func(a, b Member) int { return a.rank() - b.rank() }).rank()
-	guests := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.rank() == highest })
+	passive := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.rank() == highest })
 	members = slices.DeleteFunc(members, func(m Member) bool { return m.rank() < highest })
 
 	m := newMaker(members, shards)
@@ -49,7 +49,7 @@ func Make(members []Member, shards int) (p Plan) {
 	m.moveToTargets()
 	m.chooseStandbys()
 	m.keepSpares()
-	for _, member := range slices.Concat(members, guests) {
+	for _, member := range slices.Concat(members, passive) {
 		p.Instances = append(p.Instances, member.Instance)
 	}
 	p.Shards = m.crews

@@ -19,9 +19,9 @@ type keyChange struct {
 	wasAbsent bool
 }
 
-// content returns the number of records, with those of the key's listing, and the bytes of their keys and values.
+// content returns the number of records, with those of the key's due key, and the bytes of their keys and values.
 func (c *keyChange) content() (records, bytes int) {
-	records, bytes = relistingSize(c.key, c.wasListed, listingOf(c.key, c.value))
+	records, bytes = relistSize(c.key, c.wasListed, listedAsOf(c.key, c.value))
 	return records + 1, bytes + len(c.key) + len(c.value)
 }
 
@@ -60,7 +60,7 @@ func (w *workspace) change(s *slot, value []byte) {
 	} else {
 		s.batch = w.batch
 		s.change = int32(len(w.changed))
-		w.changed = append(w.changed, keyChange{key: s.key, slot: s, wasListed: listingOf(s.key, s.value), wasAbsent: s.value == nil})
+		w.changed = append(w.changed, keyChange{key: s.key, slot: s, wasListed: listedAsOf(s.key, s.value), wasAbsent: s.value == nil})
 		if s.value != nil {
 			w.digest.Remove(s.key, s.value)
 		}
@@ -125,7 +125,7 @@ func (c Changes) Records(before form.Digest) (records *cache.Batch, after form.D
 		if change.value != nil {
 			after.Add(change.key, change.value)
 		}
-		relist(records, &after, change.key, change.wasListed, listingOf(change.key, change.value))
+		relist(records, &after, change.key, change.wasListed, listedAsOf(change.key, change.value))
 	}
 	return records, after
 }

@@ -29,9 +29,9 @@ func (d *DueEntry) String() string {
 	return fmt.Sprintf("%s, key %.200q, at %s", d.Handled, d.Due.Key, form.FormatTime(d.end))
 }
 
-// Take acts on a listing whose time has come. It returns the entry if that is due for its handler, whose call must then Remove it.
+// Take acts on a due key whose time has come. It returns the entry if that is due for its handler, whose call must then Remove it.
 // Otherwise it has changed the state by itself, and returns nil.
-func (s *State) Take(l Listing) (*DueEntry, error) {
+func (s *State) Take(l DueKey) (*DueEntry, error) {
 	key, listed := l.key, l.At-l.list.grace
 	stored, err := s.work.peek(key)
 	if err != nil {

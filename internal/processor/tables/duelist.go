@@ -11,15 +11,15 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Listing says that an entry may be due at a time.
-type Listing struct {
+// DueKey says that an entry may be due at a time.
+type DueKey struct {
 	list *list
 	key  string // of its entry
 	At   int64  // with the grace of its list
 }
 
-// IsWith reports whether two listings have the same name and time.
-func (l Listing) IsWith(other Listing) bool {
+// IsWith reports whether two due keys have the same name and time.
+func (l DueKey) IsWith(other DueKey) bool {
 	return l.list != nil && l.list == other.list && l.At == other.At
 }
 
@@ -47,14 +47,14 @@ func newDueList(w *workspace, handlers []Handled) (*dueList, error) {
 	slices.SortStableFunc(a.handled, func(l, other *list) int { return cmp.Compare(l.handler.length(), other.handler.length()) })
 
 	// One key of each stored list shows which have no handler.
-	for span := cache.Prefixed(form.KindListing.Prefix()); ; {
+	for span := cache.Prefixed(form.KindDueKey.Prefix()); ; {
 		key, err := cache.First(w.cache, span)
 		if key == "" {
 			return a, err
 		}
-		name, _, _, ok := form.SplitListingKey(key)
+		name, _, _, ok := form.SplitDueKey(key)
 		if !ok {
-			return nil, errNoListing(key)
+			return nil, errNoDueKey(key)
 		}
 		span.From = a.list(name).span().To
 	}
@@ -83,11 +83,11 @@ func (a *dueList) list(name string) *list {
 // unlisted stands for an entry that does not exist.
 var unlisted = form.Entry{Due: form.Never, Listed: form.Never}
 
-// noteCall tells the lists of the listings that a call has changed, given what its slots were before.
+// noteCall tells the lists of the due keys that a call has changed, given what its slots were before.
 func (a *dueList) noteCall(before []slotUndo) {
 	for _, u := range before {
 		key := u.slot.key
-		from, to := listingOf(key, u.value), listingOf(key, u.slot.value)
+		from, to := listedAsOf(key, u.value), listedAsOf(key, u.slot.value)
 		if from == to {
 			continue
 		}
@@ -111,9 +111,9 @@ func (a *dueList) add(s *slot, as listedAs) {
 	}
 }
 
-// Next returns the earliest listing that has a handler as call, and the earliest listing including the tables' expiries as first.
+// Next returns the earliest due key that has a handler as call, and the earliest due key including the tables' expiries as first.
 // Windows count only if withWindows is set.
-func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
+func (s *State) Next(withWindows bool) (call, first DueKey, _ error) {
 	call.At = form.Never
 	for _, l := range s.due.handled {
 		if l.handler.Kind == form.KindWindow && !withWindows {
@@ -134,7 +134,7 @@ func (s *State) Next(withWindows bool) (call, first Listing, _ error) {
 	return call, first, err
 }
 
-// LastDue returns the time of the latest listing that has a handler, or form.None.
+// LastDue returns the time of the latest due key that has a handler, or form.None.
 func (s *State) LastDue() (int64, error) {
 	last := form.None
 	for _, l := range s.due.handled {
@@ -147,8 +147,8 @@ func (s *State) LastDue() (int64, error) {
 	return last, nil
 }
 
-// NextByWall returns the first listing of a key that expires by the wall clock. Its At is the wall time at which to Take it.
-func (s *State) NextByWall() (Listing, error) {
+// NextByWall returns the first due key of a key that expires by the wall clock. Its At is the wall time at which to Take it.
+func (s *State) NextByWall() (DueKey, error) {
 	first, err := s.due.byWall.first(s.work)
 	if first.At != form.Never {
 		first.At = roundExpiry(first.At)
@@ -198,7 +198,7 @@ func (s *State) FindUnhandled(now int64, report func(name string)) (names []stri
 	return names, next, nil
 }
 
-// EarliestAdded returns the earliest time of the listings that have been added since the last call of ForgetAdded.
+// EarliestAdded returns the earliest time of the due keys that have been added since the last call of ForgetAdded.
 func (s *State) EarliestAdded() int64 { return s.due.earliestAdded }
 
 // ForgetAdded resets EarliestAdded.

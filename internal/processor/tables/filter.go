@@ -21,7 +21,7 @@ const (
 )
 
 // entryKeys spans all tables, windows and timers.
-var entryKeys = cache.Span{From: form.KindTable.Prefix(), To: form.KindListing.Prefix()}
+var entryKeys = cache.Span{From: form.KindTable.Prefix(), To: form.KindDueKey.Prefix()}
 
 // keyFilter knows most entries that do not exist. It is filled a little at each read of the cache that finds nothing. So it delays
 // no start, and costs nothing to a program that has no such reads.

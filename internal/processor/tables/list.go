@@ -13,40 +13,40 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A list reads leastAhead listings from the cache at first, and twice as many each time, up to maxAhead.
+// A list reads leastAhead due keys from the cache at first, and twice as many each time, up to maxAhead.
 const (
 	leastAhead = 4
 	maxAhead   = 256
 )
 
-// list yields the listings of one name of windows or timers, or of all tables, in the order of their times.
+// list yields the due keys of one name of windows or timers, or of all tables, in the order of their times.
 //
-// It merges those of the cache with those that the last two batches have added. A listing that has been removed stays until it is the
+// It merges those of the cache with those that the last two batches have added. A due key that has been removed stays until it is the
 // first, and its entry then shows that it is gone.
 type list struct {
 	name    string   // see form.ListOf
 	handler *Handled // nil for the tables, and for a name without one
 	grace   int64    // by which its entries are due later than they are listed, in ms
 
-	// ahead is sorted, and has the listings of the cache that come before rest.
+	// ahead is sorted, and has the due keys of the cache that come before rest.
 	ahead    []listed
 	rest     cache.Span
 	nextRead int // how many
 
 	open, sealed listedHeap // added by these batches
 
-	// head is the earliest listing, if no call has changed the list since it was found.
-	head    Listing
+	// head is the earliest due key, if no call has changed the list since it was found.
+	head    DueKey
 	hasHead bool
 
 	isReported bool // as being due without a handler
 }
 
-// listed is a listing in memory.
+// listed is a due key in memory.
 type listed struct {
 	at   int64
 	key  string // of its entry
-	slot *slot  // of its entry; for a listing from the cache, nil until it is needed
+	slot *slot  // of its entry; for a due key from the cache, nil until it is needed
 }
 
 func compareListed(a, b listed) int {
@@ -68,14 +68,14 @@ func newList(name string, handler *Handled) *list {
 	return l
 }
 
-func (l *list) span() cache.Span { return cache.Prefixed(form.KindListing.Prefix() + l.name) }
+func (l *list) span() cache.Span { return cache.Prefixed(form.KindDueKey.Prefix() + l.name) }
 
-// matchesSlot reports whether a listing is that of the value in its slot.
+// matchesSlot reports whether a due key is that of the value in its slot.
 func (l *list) matchesSlot(item listed) bool {
-	return item.slot != nil && listingOf(item.key, item.slot.value) == listedAs{item.at, l.name == form.WallList}
+	return item.slot != nil && listedAsOf(item.key, item.slot.value) == listedAs{item.at, l.name == form.WallList}
 }
 
-// exists reports whether a listing from the cache is still that of its entry.
+// exists reports whether a due key from the cache is still that of its entry.
 func (l *list) exists(w *workspace, item *listed) (_ bool, err error) {
 	if l.matchesSlot(*item) {
 		return true, nil
@@ -87,20 +87,20 @@ func (l *list) exists(w *workspace, item *listed) (_ bool, err error) {
 	return false, l.checkRemoved(w, *item)
 }
 
-// checkRemoved returns an error if the cache has a listing, and no entry to which it belongs.
+// checkRemoved returns an error if the cache has a due key, and no entry to which it belongs.
 func (l *list) checkRemoved(w *workspace, item listed) error {
 	if w.isPending(item.slot) {
 		return nil
 	}
-	stored, err := w.getCached(form.ListingKey(l.name, item.key, item.at))
+	stored, err := w.getCached(form.DueKey(l.name, item.key, item.at))
 	if stored == nil {
 		return err
 	}
 	return fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry", stream.ErrCorrupt, item.key, form.FormatTime(item.at))
 }
 
-// first returns the earliest listing. Its time is form.Never if there is none.
-func (l *list) first(w *workspace) (_ Listing, err error) {
+// first returns the earliest due key. Its time is form.Never if there is none.
+func (l *list) first(w *workspace) (_ DueKey, err error) {
 	if !l.hasHead {
 		l.head, err = l.findFirst(w)
 		l.hasHead = err == nil
@@ -108,10 +108,10 @@ func (l *list) first(w *workspace) (_ Listing, err error) {
 	return l.head, err
 }
 
-func (l *list) findFirst(w *workspace) (Listing, error) {
+func (l *list) findFirst(w *workspace) (DueKey, error) {
 	first, err := l.firstStored(w)
 	if err != nil {
-		return Listing{}, err
+		return DueKey{}, err
 	}
 	for _, added := range [...]*listedHeap{&l.sealed, &l.open} {
 		if item := l.firstAdded(added); compareListed(item, first) < 0 {
@@ -119,9 +119,9 @@ func (l *list) findFirst(w *workspace) (Listing, error) {
 		}
 	}
 	if first.at == form.Never {
-		return Listing{At: form.Never}, nil
+		return DueKey{At: form.Never}, nil
 	}
-	return Listing{l, first.key, first.at + l.grace}, nil
+	return DueKey{l, first.key, first.at + l.grace}, nil
 }
 
 // firstAdded needs no read, since the slots of the last two batches keep their values.
@@ -151,7 +151,7 @@ func (l *list) firstStored(w *workspace) (listed, error) {
 }
 
 func (l *list) readAhead(w *workspace) (err error) {
-	items, rest, err := readListings(w, l.rest, l.nextRead)
+	items, rest, err := readDueKeys(w, l.rest, l.nextRead)
 	if err == nil {
 		l.ahead = items
 		l.rest = rest
@@ -160,25 +160,25 @@ func (l *list) readAhead(w *workspace) (err error) {
 	return err
 }
 
-// readListings returns the first listings that the cache has in a span, and the rest of the span.
-func readListings(w *workspace, span cache.Span, limit int) (items []listed, rest cache.Span, _ error) {
+// readDueKeys returns the first due keys that the cache has in a span, and the rest of the span.
+func readDueKeys(w *workspace, span cache.Span, limit int) (items []listed, rest cache.Span, _ error) {
 	pairs, rest, err := w.scanCache(span, limit)
 	items = make([]listed, len(pairs))
 	for i, p := range pairs {
-		_, at, key, ok := form.SplitListingKey(p.Key)
+		_, at, key, ok := form.SplitDueKey(p.Key)
 		if !ok {
-			return nil, rest, errNoListing(p.Key)
+			return nil, rest, errNoDueKey(p.Key)
 		}
 		items[i] = listed{at: at, key: key}
 	}
 	return items, rest, err
 }
 
-func errNoListing(key string) error {
-	return fmt.Errorf("%w: the state has the key %.100q, which is not a listing", stream.ErrCorrupt, key)
+func errNoDueKey(key string) error {
+	return fmt.Errorf("%w: the state has the key %.100q, which is not a due key", stream.ErrCorrupt, key)
 }
 
-// last returns the time of the latest listing, or form.None.
+// last returns the time of the latest due key, or form.None.
 func (l *list) last(w *workspace) (int64, error) {
 	last := form.None
 	for _, item := range slices.Concat(l.sealed, l.open) {
@@ -188,7 +188,7 @@ func (l *list) last(w *workspace) (int64, error) {
 	}
 	span := l.span()
 	for span.IsBackward = true; !span.IsEmpty(); {
-		items, rest, err := readListings(w, span, maxAhead)
+		items, rest, err := readDueKeys(w, span, maxAhead)
 		if err != nil {
 			return 0, err
 		}
@@ -211,7 +211,7 @@ func (l *list) seal(w *workspace) {
 }
 
 func (l *list) rewind(to listed) {
-	key := form.ListingKey(l.name, to.key, to.at)
+	key := form.DueKey(l.name, to.key, to.at)
 	if l.rest.Contains(key) {
 		return
 	}
@@ -221,7 +221,7 @@ func (l *list) rewind(to listed) {
 	l.nextRead = leastAhead
 }
 
-// listedHeap implements heap.Interface, with the earliest listing first. No element passes through the interface, which would
+// listedHeap implements heap.Interface, with the earliest due key first. No element passes through the interface, which would
 // allocate it.
 type listedHeap []listed
 

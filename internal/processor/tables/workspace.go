@@ -23,7 +23,7 @@ type slot struct {
 	change      int32  // its index in workspace.changed, if that batch is the open one
 	hash        uint32 // see slotMap
 	isHot       bool   // a call has read a value of the key, so it is not one that is only written once
-	isTimed     bool   // it was created with a listing, like an id that is kept to find repeats; most such keys are never read
+	isTimed     bool   // it was created with a due key, like an id that is kept to find repeats; most such keys are never read
 	isCandidate bool   // it is in workspace.candidates
 	isInUndo    bool   // the running call has changed it
 }
@@ -260,7 +260,7 @@ func (w *workspace) setValue(s *slot, value []byte) {
 		w.absent--
 		w.keys++
 		s.isHot = form.KindOf(s.key) == form.KindWindow // it is read at the latest when it closes
-		s.isTimed = listingOf(s.key, value) != notListed
+		s.isTimed = listedAsOf(s.key, value) != notListed
 		w.filter.add(s.key)
 		w.reorder(s)
 	case old != nil && value == nil:

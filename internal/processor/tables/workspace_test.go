@@ -170,24 +170,24 @@ func (want timers) fireFirst(r *rig) {
 	}
 }
 
-// checkStored checks that the cache has its digest, and exactly the listings of its entries. It returns the time of the last.
+// checkStored checks that the cache has its digest, and exactly the due keys of its entries. It returns the time of the last.
 func (r *rig) checkStored() (last int64) {
 	var digest form.Digest
 	var got, want []string
 	last = form.None
 	kit.Check(r, cache.Each(r.cache.Cache, cache.Span{From: entryKeys.From, To: form.Kinds.Prefix()}, func(p cache.Pair) bool {
 		digest.Add(p.Key, p.Value)
-		if form.KindOf(p.Key) == form.KindListing {
+		if form.KindOf(p.Key) == form.KindDueKey {
 			got = append(got, p.Key)
 			return true
 		}
 		at := kit.Must(form.ParseEntry(p.Value))(r).Listed
-		want = append(want, form.ListingKey(form.ListOf(p.Key, false), p.Key, at))
+		want = append(want, form.DueKey(form.ListOf(p.Key, false), p.Key, at))
 		last = max(last, at)
 		return true
 	}))
 	slices.Sort(want)
-	kit.Eq(r, "listings", got, want)
+	kit.Eq(r, "due keys", got, want)
 	kit.Eq(r, "digest", r.digest, digest)
 	return last
 }
@@ -358,7 +358,7 @@ func TestFailedReads(t *testing.T) {
 	}
 }
 
-func TestListingWithoutItsEntry(t *testing.T) {
+func TestDueKeyWithoutItsEntry(t *testing.T) {
 	for name, entry := range map[string][]byte{"missing": nil, "listed later": form.Entry{Due: 9, Listed: 9}.Encode()} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)

@@ -131,7 +131,7 @@ func (s *State) warnOfGrowth(key string, bytes int) {
 	}
 }
 
-// put stores an entry, and decides on the time of its listing.
+// put stores an entry, and decides on the time of its due key.
 func (c *Writing) put(key string, entry form.Entry) {
 	if len(entry.Value) > form.MaxValue {
 		c.Reading.Fail(fmt.Errorf("%w: the value of %s, has %d bytes, and state.MaxValue is %d; %s",

@@ -12,8 +12,8 @@ const (
 	Ticker
 	// Ledger has no handler, and a state that has had no input. Its clock is the wall clock too, but closes nothing, so inputs can follow.
 	Ledger
-	// Guest has no handler, and a state with inputs that another program reads. It leaves the clock alone.
-	Guest
+	// Passive has no handler, and a state with inputs that another program reads. It leaves the clock alone.
+	Passive
 )
 
 // Clock is the stored clock, with the rules by which it advances while no records arrive.
@@ -114,7 +114,7 @@ func (c *Clock) NoteUpdate(now int64, hasSetTimer bool) (isSooner bool) {
 		c.Now = now
 	}
 	before := c.idleLag()
-	if hasSetTimer && c.Role != Guest {
+	if hasSetTimer && c.Role != Passive {
 		c.LastTimer = now
 	}
 	return c.idleLag() < before

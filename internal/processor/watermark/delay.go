@@ -41,11 +41,11 @@ func (m *Merge) delayLimitOfWaiting(arrival int64) int64 {
 // lagging returns the indexes of the partitions that keep the clock from a time, and the wall time at which they cease to.
 func (m *Merge) lagging(at int64) (indexes []int, until int64) {
 	until = form.None
-	if at <= m.dry.delayLimit || at == form.Never || m.isComplete() {
+	if at <= m.starved.delayLimit || at == form.Never || m.isComplete() {
 		return nil, until
 	}
 	for _, p := range m.partitions {
-		if p.isDry && m.clock.delayLimit(p, p.Checked.Wall) < at {
+		if p.isStarved && m.clock.delayLimit(p, p.Checked.Wall) < at {
 			indexes = append(indexes, p.index)
 			until = max(until, at+p.MaxDelay, m.clock.waitedUntil())
 		}

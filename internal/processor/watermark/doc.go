@@ -4,15 +4,14 @@
 // The caller tells a Merge the first record that waits in each partition, and when it has last read a partition to its end.
 // Merge.Next then says what to do: handle a record, fire what is due, fetch the partitions' ends, or wait.
 //
-// A record may move the clock only if no other partition has an earlier one. Of a dry partition, this is known once it has been
+// A record may move the clock only if no other partition has an earlier one. Of a starved partition, this is known once it has been
 // read up to an end that was fetched after the record had arrived. Those moments are compared by rounds, which count the polls.
 //
 // # Words
 //
-//	dry        a partition in which no record with a time waits
-//	holding    a dry partition that cannot be read to its end, as when it is offline
-//	awaited    a dry partition that lags within its MaxDelay while something is due
-//	whole      all dry partitions have been read to ends that are new enough
+//	starved    a partition in which no record with a time waits
+//	holding    a starved partition that cannot be read to its end, as when it is offline
+//	awaited    a starved partition that lags within its MaxDelay while something is due
 //	complete   Drain has said that no more input will be produced
 //	stand in   timers and expiries go by the wall clock, and the clock stays where it is
 //
@@ -29,7 +28,7 @@
 //
 // If b were offline, it would be holding: the records of a before 11:00 would be handled, and the window and 11:02 would wait.
 //
-// A dry partition also holds the clock while it lags within its MaxDelay (delay.go), and for a moment in an import (imports.go).
+// A starved partition also holds the clock while it lags within its MaxDelay (delay.go), and for a moment in an import (imports.go).
 // When the input has ended, nothing holds it but a partition that cannot be read (drain.go).
 // Section P of docs/dev/invariants.md has the promises that rest on this package.
 package watermark

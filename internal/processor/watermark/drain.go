@@ -24,7 +24,7 @@ func (m *Merge) isComplete() bool { return m.ending != Open || m.clock.Drain != 
 
 // IsDraining reports whether the drain has begun, or is about to.
 func (m *Merge) IsDraining() bool {
-	return m.clock.Role != Guest && (m.ending == CaughtUp || m.clock.Drain == form.DrainBegun)
+	return m.clock.Role != Passive && (m.ending == CaughtUp || m.clock.Drain == form.DrainBegun)
 }
 
 // drain returns the next step when the input has ended and no record waits. Handlers may still send records to their own inputs.
@@ -32,7 +32,7 @@ func (m *Merge) drain(due Due, wall int64) Step {
 	switch {
 	case due.LacksHandler:
 		return Step{Action: Wait, WakeAt: form.Never}
-	case !m.IsWhole():
+	case !m.HasReadToEnds():
 		return m.fetchEnds()
 	case m.clock.Drain == "":
 		m.clock.Drain = form.DrainBegun

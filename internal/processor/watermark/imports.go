@@ -8,7 +8,7 @@ import (
 )
 
 // This file has the rule for imports. A producer's batches do not arrive together, and one batch of old records can span hours. So
-// before an old record makes something due, the dry partitions of the topics that are being written get a moment for their batches.
+// before an old record makes something due, the starved partitions of the topics that are being written get a moment for their batches.
 
 const (
 	// Moment is how long those partitions must have had nothing, after the record and after their own last batches.
@@ -64,10 +64,10 @@ func (m *Merge) NoteWall(wall int64) {
 	}
 }
 
-// importWait returns the wall time from which the ends of the dry partitions count, or form.None if the known ends do.
+// importWait returns the wall time from which the ends of the starved partitions count, or form.None if the known ends do.
 func (m *Merge) importWait() int64 {
 	r := cmp.Or(m.head(), &m.newest)
-	isAhead := r.At > max(m.dry.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
+	isAhead := r.At > max(m.starved.newest, m.clock.Closed) && !r.IsTimeless && m.clock.Role == Reader
 	if !isAhead || m.NoImportWait || !m.isOld(r) || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}
@@ -77,10 +77,10 @@ func (m *Merge) importWait() int64 {
 		return form.None
 	case r.isHurried:
 		until = r.SeenAt + glance
-	case r.At > m.dry.newestWritten:
-		until = min(max(r.SeenAt, m.dry.importedAt)+Moment, r.SeenAt+longestMoment)
+	case r.At > m.starved.newestWritten:
+		until = min(max(r.SeenAt, m.starved.importedAt)+Moment, r.SeenAt+longestMoment)
 	}
-	if until <= m.dry.ordered.Wall {
+	if until <= m.starved.ordered.Wall {
 		return form.None
 	}
 	return until

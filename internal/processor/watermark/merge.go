@@ -22,7 +22,7 @@ type Merge struct {
 	clock      *Clock
 	partitions []*Partition
 	waiting    byTime
-	dry        drySummary
+	starved    starvedSummary
 	newest     Record // among those that were handled
 	steady     steadyAge
 	began      int64 // by the wall clock
@@ -31,8 +31,8 @@ type Merge struct {
 	firstRound int64 // ends from earlier rounds do not count
 }
 
-// drySummary sums up the dry partitions.
-type drySummary struct {
+// starvedSummary sums up the starved partitions.
+type starvedSummary struct {
 	checked       Stamp // the oldest Checked
 	ordered       Stamp // the same among those that are not holding
 	newest        int64 // the least Newest
@@ -46,7 +46,7 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 	for i, p := range partitions {
 		p.index = i
 		p.place = -1
-		p.isDry = true
+		p.isStarved = true
 		p.Checked = Stamp{Round: -1, Wall: form.None}
 	}
 	m := &Merge{clock: clock, partitions: partitions, began: wall}
@@ -55,9 +55,9 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 	return m
 }
 
-// SetFirst says which record is the first that waits in a partition. isDry says that all which wait there are timeless. If the
-// partition was dry and is no longer, call Recount before Next.
-func (m *Merge) SetFirst(p *Partition, r Record, isDry bool) {
+// SetFirst says which record is the first that waits in a partition. isStarved says that all which wait there are timeless. If the
+// partition was starved and is no longer, call Recount before Next.
+func (m *Merge) SetFirst(p *Partition, r Record, isStarved bool) {
 	p.first = r
 	if m.IsStrict && !sabotage.On(sabotage.TiesByTopic) {
 		p.tie = r.Timestamp
@@ -67,40 +67,40 @@ func (m *Merge) SetFirst(p *Partition, r Record, isDry bool) {
 	} else {
 		heap.Fix(&m.waiting, p.place)
 	}
-	p.isDry = isDry
-	if isDry {
-		m.countDry(p)
+	p.isStarved = isStarved
+	if isStarved {
+		m.countStarved(p)
 	}
 }
 
 // SetEmpty says that no record waits in a partition any more.
 func (m *Merge) SetEmpty(p *Partition) {
 	heap.Remove(&m.waiting, p.place)
-	p.isDry = true
-	m.countDry(p)
+	p.isStarved = true
+	m.countStarved(p)
 }
 
 // Recount looks at all partitions again.
 func (m *Merge) Recount() {
 	latest := Stamp{math.MaxInt64, form.Never}
-	m.dry = drySummary{checked: latest, ordered: latest, newest: form.Never, newestWritten: form.Never, delayLimit: form.Never}
+	m.starved = starvedSummary{checked: latest, ordered: latest, newest: form.Never, newestWritten: form.Never, delayLimit: form.Never}
 	for _, p := range m.partitions {
-		if p.isDry {
-			m.countDry(p)
+		if p.isStarved {
+			m.countStarved(p)
 		}
 	}
 }
 
-func (m *Merge) countDry(p *Partition) {
-	m.dry.checked = older(m.dry.checked, p.Checked)
-	m.dry.newest = min(m.dry.newest, p.Newest)
+func (m *Merge) countStarved(p *Partition) {
+	m.starved.checked = older(m.starved.checked, p.Checked)
+	m.starved.newest = min(m.starved.newest, p.Newest)
 	if m.isWritten(p) {
-		m.dry.newestWritten = min(m.dry.newestWritten, p.Newest)
+		m.starved.newestWritten = min(m.starved.newestWritten, p.Newest)
 	}
-	m.dry.importedAt = max(m.dry.importedAt, p.importedAt)
-	m.dry.delayLimit = min(m.dry.delayLimit, m.clock.delayLimit(p, p.Checked.Wall))
+	m.starved.importedAt = max(m.starved.importedAt, p.importedAt)
+	m.starved.delayLimit = min(m.starved.delayLimit, m.clock.delayLimit(p, p.Checked.Wall))
 	if !p.IsHolding {
-		m.dry.ordered = older(m.dry.ordered, p.Checked)
+		m.starved.ordered = older(m.starved.ordered, p.Checked)
 	}
 }
 

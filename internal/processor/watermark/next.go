@@ -13,7 +13,7 @@ const (
 	Handle Action = iota
 	// Fire acts on the first thing that is due.
 	Fire
-	// FetchEnds reads the dry partitions up to ends that are at least as new as Step.Ends.
+	// FetchEnds reads the starved partitions up to ends that are at least as new as Step.Ends.
 	FetchEnds
 	// Wait waits for a record, or until Step.WakeAt.
 	Wait
@@ -49,7 +49,7 @@ type Due struct {
 // WallStandsIn reports whether timers and expiries go by the wall clock for now, without moving the clock. Windows wait meanwhile, so
 // leave them out of Due.
 func (m *Merge) WallStandsIn() bool {
-	return m.clock.Role == Guest || (m.head() == nil && m.clock.AwaitsFirstRecord())
+	return m.clock.Role == Passive || (m.head() == nil && m.clock.AwaitsFirstRecord())
 }
 
 // Next returns what to do next, and moves the clock up to that.
@@ -61,12 +61,12 @@ func (m *Merge) Next(wall int64, due Due) Step {
 	if head != nil && head.At == form.None {
 		return m.handleWithoutMoving(wall)
 	}
-	if head != nil && m.dry.ordered.Round < head.Round { // another partition may have an earlier record
+	if head != nil && m.starved.ordered.Round < head.Round { // another partition may have an earlier record
 		return m.fetchEnds()
 	}
 
 	reach := m.clock.Closed
-	if m.IsWhole() || sabotage.On(sabotage.ClockNotHeld) {
+	if m.HasReadToEnds() || sabotage.On(sabotage.ClockNotHeld) {
 		reach = max(reach, min(m.target(wall), m.limit()))
 	}
 	if due.First <= reach || due.HasBegun {
@@ -105,8 +105,10 @@ func (m *Merge) neededRound() int64 {
 	return max(m.lastRound, m.firstRound)
 }
 
-// IsWhole reports whether no partition can have a record that should come first.
-func (m *Merge) IsWhole() bool { return m.dry.checked.Round >= m.neededRound() && !m.HasFeedback }
+// HasReadToEnds reports whether no partition can have a record that should come first.
+func (m *Merge) HasReadToEnds() bool {
+	return m.starved.checked.Round >= m.neededRound() && !m.HasFeedback
+}
 
 // target returns how far the clock goes if no partition holds it.
 func (m *Merge) target(wall int64) int64 {
@@ -115,7 +117,7 @@ func (m *Merge) target(wall int64) int64 {
 	case head == nil && m.isComplete():
 		return m.clock.Now
 	case head == nil:
-		return m.clock.Unheld(min(m.dry.checked.Wall, wall))
+		return m.clock.Unheld(min(m.starved.checked.Wall, wall))
 	case head.IsTimeless:
 		return form.None
 	case m.isComplete() || m.clock.followsWall() || m.clock.byWall(wall) == form.None:
@@ -125,15 +127,15 @@ func (m *Merge) target(wall int64) int64 {
 	return max(head.At, min(m.clock.byWall(arrival), m.delayLimitOfWaiting(arrival)))
 }
 
-// limit returns how far the dry partitions let the clock go, once they have been read to their ends.
+// limit returns how far the starved partitions let the clock go, once they have been read to their ends.
 func (m *Merge) limit() int64 {
 	switch {
 	case m.isComplete():
 		return form.Never
 	case m.importWait() != form.None:
-		return min(m.dry.delayLimit, m.dry.newest)
+		return min(m.starved.delayLimit, m.starved.newest)
 	}
-	return m.dry.delayLimit
+	return m.starved.delayLimit
 }
 
 func (m *Merge) handleWithoutMoving(wall int64) Step {
@@ -176,7 +178,7 @@ func (m *Merge) waitUntil(until, wall int64) Step {
 func (m *Merge) waitWithoutRecords(due Due, wall int64) Step {
 	_, delayed := m.lagging(due.First)
 	step := m.waitUntil(max(m.wallWhenUnheld(due.First), delayed, m.importWait()), wall)
-	if m.clock.Closed < m.clock.Now && !m.IsWhole() {
+	if m.clock.Closed < m.clock.Now && !m.HasReadToEnds() {
 		step.Action = FetchEnds
 	}
 	if since := m.wallWhenUnheld(due.Blocking); since <= wall {

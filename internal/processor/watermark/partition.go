@@ -40,11 +40,11 @@ type Partition struct {
 	// IsHolding says that it cannot be read to its end for now. It then holds the clock, but not the records of the others.
 	IsHolding bool
 
-	index int    // among the partitions of the Merge
-	first Record // valid while it is in the heap
-	place int    // in the heap, or -1
-	tie   int64  // sorts first records of equal time, before the index does
-	isDry bool   // no record with a time waits
+	index     int    // among the partitions of the Merge
+	first     Record // valid while it is in the heap
+	place     int    // in the heap, or -1
+	tie       int64  // sorts first records of equal time, before the index does
+	isStarved bool   // no record with a time waits
 	// importedAt is the SeenAt of the last old record that has brought it forward.
 	importedAt int64
 }

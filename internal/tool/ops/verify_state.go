@@ -43,7 +43,7 @@ func (c *StateCheck) ReportDamaged(out Out[Finding]) error {
 	for _, name := range slices.Sorted(maps.Keys(c.damaged)) {
 		partitions := slices.Sorted(slices.Values(c.damaged[name]))
 		processor := advice.For{Name: name, HasShards: slices.Max(partitions) > 0}
-		problem := "may have lost state with the damaged records; after 'runnel repair DIR --apply', " + processor.Mend("")
+		problem := "may have lost state with the damaged records; after 'runnel repair DIR --apply', " + processor.AfterLoss("")
 		for _, partition := range partitions {
 			if err := out.Send(stateFinding(name, partition, problem)); err != nil {
 				return err
@@ -115,7 +115,7 @@ func findLoss(ctx context.Context, e *stream.Engine, name string, shard form.Sha
 	if shard.IsOfMany() {
 		where = fmt.Sprint(" in shard ", shard.Index)
 	}
-	mend := advice.For{Name: name, HasShards: shard.IsOfMany()}.Mend("")
+	mend := advice.For{Name: name, HasShards: shard.IsOfMany()}.AfterLoss("")
 	checkpoint, err := loadToCheck(ctx, e, name, shard, o)
 	switch {
 	case errors.Is(err, stream.ErrCorrupt):

@@ -112,8 +112,8 @@ func (h hook) hideAsOriginal(r *stream.Record) {
 // hideAsEntry hides the application's key and value in a record of a state topic.
 func (h hook) hideAsEntry(r *stream.Record) {
 	key, value := string(r.Key), r.Value
-	list, at, listedKey, isListing := form.SplitListingKey(key)
-	if isListing {
+	list, at, listedKey, isDueKey := form.SplitDueKey(key)
+	if isDueKey {
 		key, value = listedKey, nil
 	}
 	e, err := look.ParseEntry(key, value)
@@ -124,8 +124,8 @@ func (h hook) hideAsEntry(r *stream.Record) {
 	times := value[:len(value)-len(e.Value)]
 	e = h.hideEntry(*r, e)
 	key = storedKey(e)
-	if isListing {
-		key = form.ListingKey(list, key, at)
+	if isDueKey {
+		key = form.DueKey(list, key, at)
 	}
 	r.Key = []byte(key)
 	if value != nil {

@@ -207,8 +207,8 @@ func (row *recordRow) explainState(topic string, r ops.Record) {
 		if name, _, ok := form.SplitKey(key); ok {
 			row.Key = "settings of window " + kafka.Printable(name)
 		}
-	case form.KindListing:
-		_, at, listed, _ := form.SplitListingKey(key)
+	case form.KindDueKey:
+		_, at, listed, _ := form.SplitDueKey(key)
 		if e, ok := entryOfRecord(topic, ops.Record{Key: []byte(listed)}); ok {
 			row.Key = "due time of " + describe(e)
 			if r.Value != nil {

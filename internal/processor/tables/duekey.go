@@ -5,10 +5,10 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// This file derives the records of listings from their entries. A listing has no slot: its record changes when a batch is sealed in
+// This file derives the records of due keys from their entries. A due key has no slot: its record changes when a batch is sealed in
 // which its entry's listedAs has changed.
 
-// listedAs is what an entry says of its listing.
+// listedAs is what an entry says of its due key.
 type listedAs struct {
 	at       int64 // form.Never: it has none
 	isByWall bool
@@ -16,8 +16,8 @@ type listedAs struct {
 
 var notListed = listedAs{at: form.Never}
 
-// listingOf returns how a record is listed. Its value may be nil.
-func listingOf(key string, value []byte) listedAs {
+// listedAsOf returns how a record is listed. Its value may be nil.
+func listedAsOf(key string, value []byte) listedAs {
 	if value == nil || !form.KindOf(key).HasEntries() {
 		return notListed
 	}
@@ -26,11 +26,11 @@ func listingOf(key string, value []byte) listedAs {
 }
 
 func (l listedAs) key(entryKey string) string {
-	return form.ListingKey(form.ListOf(entryKey, l.isByWall), entryKey, l.at)
+	return form.DueKey(form.ListOf(entryKey, l.isByWall), entryKey, l.at)
 }
 
-// relistingSize returns the number of changes that take an entry from one listing to another, and the bytes of their keys and values.
-func relistingSize(entryKey string, from, to listedAs) (records, bytes int) {
+// relistSize returns the number of changes that take an entry from one due key to another, and the bytes of their keys and values.
+func relistSize(entryKey string, from, to listedAs) (records, bytes int) {
 	if from == to {
 		return 0, 0
 	}
@@ -39,9 +39,9 @@ func relistingSize(entryKey string, from, to listedAs) (records, bytes int) {
 	}
 	if to != notListed {
 		records++
-		bytes = len(form.ListingValue)
+		bytes = len(form.DueKeyValue)
 	}
-	return records, bytes + records*(len(entryKey)+form.ListingOverhead)
+	return records, bytes + records*(len(entryKey)+form.DueKeyOverhead)
 }
 
 // relist adds those changes to records, and counts them in a digest.
@@ -51,18 +51,18 @@ func relist(records *cache.Batch, digest *form.Digest, entryKey string, from, to
 	}
 	if from != notListed {
 		key := from.key(entryKey)
-		digest.Remove(key, form.ListingValue)
+		digest.Remove(key, form.DueKeyValue)
 		records.Set(key, nil)
 	}
 	if to != notListed {
 		key := to.key(entryKey)
-		digest.Add(key, form.ListingValue)
-		records.Set(key, form.ListingValue)
+		digest.Add(key, form.DueKeyValue)
+		records.Set(key, form.DueKeyValue)
 	}
 }
 
 // IsListed reports whether an entry is still listed as it was when it fell due.
 func (s *State) IsListed(d *DueEntry) (bool, error) {
 	value, err := s.work.peek(d.key)
-	return listingOf(d.key, value).at == d.listed, err
+	return listedAsOf(d.key, value).at == d.listed, err
 }
