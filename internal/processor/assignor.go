@@ -74,7 +74,7 @@ func (m *member) Follow(encoded []byte) {
 		return
 	}
 	plan, err := spread.ParsePlan(encoded, len(m.family.shards))
-	m.host.publishToAll(func(s *status) { s.groupFailure = err })
+	m.host.monitor.SetGroupFailure(err)
 	if plan.IndexOf(m.self.ID) != spread.NoInstance {
 		m.change(func() {
 			m.mu.plan = plan

@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,7 +31,7 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 		switch {
 		case r.parts != nil:
 			return r.parts.CatchUp(ctx)
-		case r.duty == dutyNone:
+		case r.duty == status.None:
 			return p.host.catchUpByGroup(ctx)
 		case p.host.config.ReadOnly:
 			return p.host.catchUpAsReader(ctx)
@@ -45,7 +46,7 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 		return err
 	}
 	reason := p.Explain(stream.TopicPartition{})
-	if s := p.host.monitor.read(); reason == "" && s.isOwner && len(s.program.inputs) == 0 {
+	if s := p.host.monitor.Read(); reason == "" && s.IsOwner && len(s.Program.Inputs) == 0 {
 		reason = "; no instance with inputs is running"
 	}
 	return fmt.Errorf("%w%s", err, reason)
@@ -58,10 +59,10 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	for idleWaits := 0; err == nil && len(left) > 0; {
 		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
-		_ = h.monitor.await(limited, func(s *status) bool { // an error that matters is returned below
-			left, hasAdvanced = advance(left, s.position)
-			isDrained = s.isDrained()
-			isReplaced = needsOwner && s.knowsOtherOwner()
+		_ = h.monitor.Await(limited, func(s *status.Status) bool { // an error that matters is returned below
+			left, hasAdvanced = advance(left, s.Position)
+			isDrained = s.IsDrained()
+			isReplaced = needsOwner && s.KnowsOtherOwner()
 			return hasAdvanced || isReplaced
 		})
 		cancel()
@@ -85,23 +86,23 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		case errors.Is(found, errUnread) && isDrained:
 			err = fmt.Errorf("%w: %v", fault.ErrDrained, found)
 		default: // the processor meets any other error too
-			err = cmp.Or(h.monitor.read().ended, ctx.Err())
+			err = cmp.Or(h.monitor.Read().Ended, ctx.Err())
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return h.whole.monitor.awaitLookups(ctx)
+	return h.whole.monitor.AwaitLookups(ctx)
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
 func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 	for failures := 1; ; failures++ {
-		loaded, err := h.monitor.awaitState(ctx)
+		loaded, err := h.monitor.AwaitState(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if loaded.isElsewhere() {
+		if loaded.IsElsewhere() {
 			return nil, h.refusalAt(&loaded)
 		}
 		left, err := h.stretchesOfAll(ctx, &loaded)

@@ -87,12 +87,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	c.hasCommitted = true
 	b.subject = nil // it keeps a whole poll in memory
 	c.outputs.noteWritten(b.outputTopics)
-	c.host.monitor.publish(func(s *status) {
-		s.Committed = b.checkpoint.Number
-		s.fired += b.fired
-		s.Failure = nil
-		s.hasFailed = false
-	})
+	c.host.monitor.Commit(b.checkpoint.Number, b.fired)
 	c.releaseCallers(b)
 	return c.store.Advance(records, offset, b.checkpoint)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 )
 
@@ -39,18 +40,18 @@ func (p *Processor) drain(ctx context.Context) error {
 	}
 	defer p.host.drains.add(watermark.CaughtUp)()
 
-	var last status
-	err := p.host.monitor.await(ctx, func(s *status) bool {
+	var last status.Status
+	err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
 		last = *s
-		return s.isDrained() || len(s.unhandled) > 0 || s.knowsOtherOwner()
+		return s.IsDrained() || len(s.Unhandled) > 0 || s.KnowsOtherOwner()
 	})
 	switch {
 	case err != nil:
 		return err
-	case len(last.unhandled) > 0:
+	case len(last.Unhandled) > 0:
 		return fault.Invalid("Drain cannot finish the windows or timers %q, which have no handler; call Handle for them before Run, "+
-			"and drain again", last.unhandled)
-	case !last.isDrained():
+			"and drain again", last.Unhandled)
+	case !last.IsDrained():
 		return p.host.notOwner()
 	case last.Checkpoint.Clock.Drain == form.DrainEndless:
 		return errEndlessDrain
@@ -114,7 +115,7 @@ func (l *loop) followDrain() {
 		err := fmt.Errorf("%w: %s is not handled; to continue, although closed windows can then open again, %s",
 			fault.ErrDrained, r, l.host.source.Advice().ResetClock())
 		l.host.logger.Error("input has come after Drain", "error", err)
-		l.host.monitor.publish(func(s *status) { s.refused = err })
+		l.host.monitor.RefuseInput(err)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,21 +26,14 @@ var errNotOwner = errors.New("this instance is no longer the owner")
 // election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
 type election struct {
-	host *host
-	membership
+	host       *host
+	membership status.Membership
 
 	ctx  context.Context // ends with the membership
 	end  context.CancelCauseFunc
 	won  context.Context // ends when the instance gets partitions
 	win  context.CancelFunc
 	done chan struct{}
-}
-
-// membership is what an owner needs of its group.
-type membership struct {
-	consumer stream.Consumer
-	// assigned is signalled each time that the owner gets partitions.
-	assigned chan struct{}
 }
 
 // groupTopics returns the topics to which an instance subscribes.
@@ -59,9 +53,9 @@ func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream
 
 // joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
 func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
-	e := &election{host: h, done: make(chan struct{}), membership: membership{assigned: make(chan struct{}, 1)}}
+	e := &election{host: h, done: make(chan struct{}), membership: status.NewMembership(nil)}
 	var err error
-	e.consumer, err = h.client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.config.lateTopic()}, e))
+	e.membership.Consumer, err = h.client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.config.lateTopic()}, e))
 	if err != nil {
 		return nil, h.explainGroup(err)
 	}
@@ -84,12 +78,12 @@ func (h *host) explainGroup(err error) error {
 func (e *election) poll() error {
 	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
 	for wait := poll.FirstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, poll.LongestCheck) {
-		if _, err := poll.For(e.ctx, e.consumer, 1, wait); err != nil && !backOff(e.ctx, err) {
+		if _, err := poll.For(e.ctx, e.membership.Consumer, 1, wait); err != nil && !backOff(e.ctx, err) {
 			return err
 		}
 	}
-	e.host.monitor.publish(func(s *status) { s.isStandby = !s.isOwner })
-	return stayInGroup(e.ctx, e.consumer)
+	e.host.monitor.CloseElection()
+	return stayInGroup(e.ctx, e.membership.Consumer)
 }
 
 // stayInGroup polls a member whose partitions are paused, until ctx ends or it fails.
@@ -108,7 +102,7 @@ func backOff(ctx context.Context, err error) bool {
 }
 
 func (e *election) hasOtherOwner() bool {
-	own := e.consumer.Group()
+	own := e.membership.Consumer.Group()
 	if own.Generation < 0 {
 		return false
 	}
@@ -119,12 +113,9 @@ func (e *election) hasOtherOwner() bool {
 }
 
 func (e *election) Assigned(tps []stream.TopicPartition) {
-	e.consumer.Pause(tps...)
-	e.host.monitor.publish(func(s *status) {
-		s.isOwner = true
-		s.isStandby = false
-	})
-	chans.Signal(e.assigned)
+	e.membership.Consumer.Pause(tps...)
+	e.host.monitor.WinElection()
+	chans.Signal(e.membership.Assigned)
 	e.win()
 }
 
@@ -134,12 +125,9 @@ func (e *election) Lost([]stream.TopicPartition)    { e.end(errNotOwner) }
 func (e *election) leave() {
 	e.end(errNotOwner)
 	<-e.done
-	poll.Close(e.consumer)
+	poll.Close(e.membership.Consumer)
 	e.win()
-	e.host.monitor.publish(func(s *status) {
-		s.isOwner = false
-		s.isStandby = false
-	})
+	e.host.monitor.LeaveElection()
 }
 
 // oneOwner is the assignor. It prefers a member with inputs, then the present owner, and then the first member by id.

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -38,7 +39,7 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 
 // wholeInputs returns stretches from the start. An instance without inputs takes those of the other members.
 func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
-	topics := slices.Collect(maps.Keys(h.monitor.read().inputs))
+	topics := slices.Collect(maps.Keys(h.monitor.Read().Inputs))
 	if len(topics) == 0 {
 		var err error
 		if topics, err = h.assignedInputs(ctx); err != nil {
@@ -83,16 +84,16 @@ func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { r
 func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
 	for tries := 1; ; tries++ {
-		s := h.whole.monitor.read()
-		if s.ended != nil {
-			return s.ended
+		s := h.whole.monitor.Read()
+		if s.Ended != nil {
+			return s.Ended
 		}
 		var tps []stream.TopicPartition
 		for _, st := range left {
 			tps = append(tps, st.tp)
 		}
 		var hasAdvanced bool
-		if left, hasAdvanced = advance(left, s.groupPositions(ctx, tps)); len(left) == 0 {
+		if left, hasAdvanced = advance(left, groupPositions(ctx, &s, tps)); len(left) == 0 {
 			return nil
 		}
 		if hasAdvanced {
@@ -108,7 +109,7 @@ func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
 			shard := h.family.ofPartition(left[0].tp.Partition).host
 			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
-				ctx.Err(), shard.shard.Index, shard.monitor.read().plannedOwner, left[0].tp, left[0].from)
+				ctx.Err(), shard.shard.Index, shard.monitor.Read().PlannedOwner, left[0].tp, left[0].from)
 		}
 	}
 }
@@ -120,20 +121,20 @@ func (h *host) probe(ctx context.Context, left []stretch) (isOver bool, _ error)
 	if !ok {
 		return found == nil, nil
 	}
-	last, err := h.family.ofPartition(unread.tp.Partition).host.source.Last(ctx)
+	last, err := h.family.ofPartition(unread.In.Partition).host.source.Last(ctx)
 	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
 		return false, nil
 	}
-	s := h.whole.monitor.read()
-	offset, isKnown := s.groupPositions(ctx, []stream.TopicPartition{unread.tp})(unread.tp) // the drain may have handled it meanwhile
-	return isKnown && offset <= unread.offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
+	s := h.whole.monitor.Read()
+	offset, isKnown := groupPositions(ctx, &s, []stream.TopicPartition{unread.In})(unread.In) // the drain may have handled it meanwhile
+	return isKnown && offset <= unread.Offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
 }
 
 // groupPositions fetches the group's offsets. After an error, none is known.
-func (s *status) groupPositions(ctx context.Context, tps []stream.TopicPartition) positions {
+func groupPositions(ctx context.Context, s *status.Status, tps []stream.TopicPartition) positions {
 	var offsets stream.Offsets
-	if s.member != nil && len(tps) > 0 {
-		offsets, _ = s.member.Committed(ctx, tps...)
+	if s.Member != nil && len(tps) > 0 {
+		offsets, _ = s.Member.Committed(ctx, tps...)
 	}
 	return func(tp stream.TopicPartition) (int64, bool) {
 		at, isKnown := offsets[tp]

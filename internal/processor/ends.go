@@ -209,6 +209,6 @@ func (f *fetcher) noteHolding() {
 	}
 	if !slices.Equal(holding, f.holding) {
 		f.holding = holding
-		f.host.monitor.publish(func(s *status) { s.heldInputs = holding })
+		f.host.monitor.SetHeldInputs(holding)
 	}
 }

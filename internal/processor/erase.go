@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -51,10 +52,10 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		cause = "min.compaction.lag.ms keeps them for now, or a call has written them meanwhile"
 	}
 	for p, erasure := range erasures {
-		isPurged := func(s *status) bool {
-			return (s.State != nil && s.Purged >= erasure) || (s.isElsewhere() && !s.hasFiles)
+		isPurged := func(s *status.Status) bool {
+			return (s.State != nil && s.Purged >= erasure) || (s.IsElsewhere() && !s.HasFiles)
 		}
-		if err := p.host.monitor.await(ctx, isPurged); err != nil {
+		if err := p.host.monitor.Await(ctx, isPurged); err != nil {
 			return err
 		}
 	}
@@ -127,7 +128,7 @@ var errKeptBehind = errors.New("the keys were not erased from a cache that is ke
 // commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
 // errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.
 func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
-	kept := p.host.monitor.read().kept
+	kept := p.host.monitor.Read().Kept
 	if kept == nil {
 		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}

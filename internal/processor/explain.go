@@ -13,7 +13,7 @@ import (
 
 // Explain implements client.Processor.
 func (p *Processor) Explain(tp stream.TopicPartition) string {
-	s := p.host.monitor.read()
+	s := p.host.monitor.Read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
 	name := "the processor"
@@ -21,34 +21,34 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 		name = fmt.Sprint("shard ", p.host.shard.Index)
 	}
 	subject := name
-	if !s.isOwner {
+	if !s.IsOwner {
 		subject += "'s instance in this program"
 	}
-	switch failure := cmp.Or(s.groupFailure, s.Failure, s.LookupsFailure, s.refused); {
-	case s.ended != nil:
-		add("%s has stopped: %s", subject, printable(s.ended))
+	switch failure := cmp.Or(s.GroupFailure, s.Failure, s.LookupsFailure, s.Refused); {
+	case s.Ended != nil:
+		add("%s has stopped: %s", subject, printable(s.Ended))
 	case failure != nil:
 		add("%s cannot work for now: %s", subject, printable(failure))
-	case s.isLoading() && s.isOwner:
+	case s.IsLoading() && s.IsOwner:
 		add("%s is loading its state or its lookups", name)
 	}
 	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
 		add("%v", err)
 	}
-	if st := s.stuck; st.name != "" {
-		add("%s has been stuck on %s for %v: %s", name, st.name, time.Since(st.since).Round(time.Millisecond), printable(st.cause))
+	if st := s.Stuck; st.Name != "" {
+		add("%s has been stuck on %s for %v: %s", name, st.Name, time.Since(st.Since).Round(time.Millisecond), printable(st.Cause))
 	}
 
 	const cause = "is offline or behind an open transaction"
 	switch {
 	case len(s.HeldLookups) > 0:
 		add("the processor waits for its lookup %s, which %s", s.HeldLookups[0], cause)
-	case slices.Contains(s.heldInputs, tp):
+	case slices.Contains(s.HeldInputs, tp):
 		add("this partition holds the processor's clock, since it %s", cause)
-	case len(s.heldInputs) > 0:
-		add("the processor's clock is held by %s, which %s", s.heldInputs[0], cause)
-	case len(s.awaited) > 0:
-		add("something is due, and waits for a later record in %s or for the end of its MaxDelay", s.awaited[0])
+	case len(s.HeldInputs) > 0:
+		add("the processor's clock is held by %s, which %s", s.HeldInputs[0], cause)
+	case len(s.Awaited) > 0:
+		add("something is due, and waits for a later record in %s or for the end of its MaxDelay", s.Awaited[0])
 	}
 	return text.String()
 }

@@ -90,7 +90,7 @@ func (f *fetcher) close() {
 	if f.consumer != nil {
 		poll.Close(f.consumer)
 	}
-	f.host.monitor.publish(func(s *status) { s.heldInputs = nil })
+	f.host.monitor.SetHeldInputs(nil)
 }
 
 // fetch does one thing towards a step of FetchEnds or Wait: it fetches ends, or polls, or waits.
@@ -122,7 +122,7 @@ func (f *fetcher) fetch(ctx context.Context, step watermark.Step) (err error) {
 	}
 	mayCall := count > 0 || (hasReached && step.Ends.Wall != form.None)
 	if mayCall && !sabotage.On(sabotage.LookupNotAwaited) {
-		return f.host.whole.monitor.awaitLookups(ctx)
+		return f.host.whole.monitor.AwaitLookups(ctx)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -41,18 +42,20 @@ type host struct {
 	// txnSize limits the batches behind a slow link. It outlasts terms and elections.
 	txnSize *client.TxnSize
 
-	monitor *monitor
-	source  *follower.Source
-	warned  sync.Map // the keys of warnOnce
-	audit   tables.Audit
-	drains  drainRequests
+	monitor *status.Monitor
+	// merged has the shards of a reader that has found a state with shards.
+	merged atomic.Pointer[Shards]
+	source *follower.Source
+	warned sync.Map // the keys of warnOnce
+	audit  tables.Audit
+	drains drainRequests
 	// waits counts the running calls of Wait. A sender that waits for the effect of its records is not in the middle of an import.
 	waits atomic.Int64
 }
 
-func newHost(c stream.Client, config Config) *host {
+func newHost(c stream.Client, config Config, monitor *status.Monitor) *host {
 	h := &host{
-		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, monitor: newMonitor(config),
+		client: c, admin: c.Admin(), config: config, isRemote: internals.ClusterOf(c) != nil, monitor: monitor,
 		logger:     client.RateLimitedLogger(config.Logger).With("processor", config.Name),
 		wall:       func() int64 { return time.Now().UnixMilli() },
 		latestWall: func() int64 { return form.None },
@@ -67,20 +70,28 @@ func newHost(c stream.Client, config Config) *host {
 	h.audit.WarnOnce = h.warnOnce
 	h.source = &follower.Source{
 		Name: config.Name, Client: c, Admin: h.admin, Logger: h.logger, IsReader: config.ReadOnly,
-		Check: h.checkState, Publish: h.publishFollower,
-		Status: func() follower.Status { return h.monitor.read().Status },
+		Check: h.checkState, Publish: monitor.ChangeFollower,
+		Status: func() follower.Status { return h.monitor.Read().Status },
 	}
 	return h
 }
 
+// newMonitor returns the monitor of an instance. A full disk ends the waits for a load. So does damage for a reader, whose Run waits for
+// a repair.
+func newMonitor(config Config) *status.Monitor {
+	if config.ReadOnly {
+		return status.NewMonitor(config.Name, stream.ErrDiskFull, stream.ErrCorrupt)
+	}
+	return status.NewMonitor(config.Name, stream.ErrDiskFull)
+}
+
 // newShard returns the host of one shard of a whole.
 func (h *host) newShard(shard form.Shard) *host {
-	part := newHost(h.client, h.config)
+	part := newHost(h.client, h.config, h.monitor.AddShard())
 	part.shard = shard
 	part.family = h.family
 	part.whole = h
 	part.logger = h.logger.With("shard", shard.Index)
-	part.monitor.warmthChanged = h.family.changed
 	part.source.Shard = shard
 	part.source.Budget = h.family.budget
 	part.source.Warming = h.family.warming
@@ -94,41 +105,6 @@ func (h *host) about(err error) error {
 		return err
 	}
 	return h.shard.About(err)
-}
-
-// parts returns the shards if this is the host of all of them, and otherwise nil.
-func (h *host) parts() []*Processor {
-	if h.family == nil || h.whole != h {
-		return nil
-	}
-	return h.family.shards
-}
-
-// publishToAll changes the status of the host and of its parts.
-func (h *host) publishToAll(change func(*status)) {
-	h.monitor.publish(change)
-	for _, p := range h.parts() {
-		p.host.monitor.publish(change)
-	}
-}
-
-// publishFollower passes the condition of the lookups on to the parts. That seldom changes, although each poll of a shard asks for them.
-func (h *host) publishFollower(change func(*follower.Status)) {
-	var now follower.Status
-	isSame := true
-	h.monitor.publish(func(s *status) {
-		lookups, wasTroubled := s.Lookups, s.hasLookupTrouble()
-		change(&s.Status)
-		now = s.Status
-		isSame = s.Lookups == lookups && !wasTroubled && !s.hasLookupTrouble()
-	})
-	if !isSame && h.parts() != nil {
-		h.publishToAll(func(s *status) {
-			s.Lookups = now.Lookups
-			s.HeldLookups = now.HeldLookups
-			s.LookupsFailure = now.LookupsFailure
-		})
-	}
 }
 
 // warnOnce logs a warning, unless this instance has logged one with the same key.

@@ -48,11 +48,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		return err
 	}
 	defer l.fetcher.close()
-	defer l.host.monitor.publish(func(s *status) {
-		s.unhandled = nil
-		s.awaited = nil
-		s.refused = nil
-	})
+	defer l.host.monitor.EndLoop()
 
 	t.mu.Lock()
 	if needsCheckpoint || len(t.inputs.moved) > 0 {
@@ -204,7 +200,7 @@ func (l *loop) showAwaited(indexes []int) {
 	for _, index := range indexes {
 		tps = append(tps, l.term.inputs.partitions[index].tp)
 	}
-	l.host.monitor.publish(func(s *status) { s.awaited = tps })
+	l.host.monitor.SetAwaited(tps)
 }
 
 // findDue returns the first due key, and what the merge needs to know of it.
@@ -285,7 +281,7 @@ func (l *loop) planWake(need *watermark.Step) error {
 	})
 	if !slices.Equal(names, l.unhandled) {
 		l.unhandled = names
-		l.host.monitor.publish(func(s *status) { s.unhandled = names })
+		l.host.monitor.SetUnhandled(names)
 	}
 	if need != nil && t.inputs.earliest() == nil { // the clock does not advance by itself while a record waits
 		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))

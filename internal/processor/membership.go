@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/spread"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -62,8 +63,8 @@ func (m *member) run(outer context.Context) error {
 	}
 	defer poll.Close(consumer)
 	m.change(func() { m.mu.consumer = consumer })
-	m.host.monitor.publish(func(s *status) { s.member = consumer })
-	defer m.host.monitor.publish(func(s *status) { s.member = nil })
+	m.host.monitor.SetMember(consumer)
+	defer m.host.monitor.SetMember(nil)
 
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -83,7 +84,7 @@ func (m *member) run(outer context.Context) error {
 // reportWarmth asks for a rebalance whenever the warm shards are not those of the last report, until ctx ends.
 func (m *member) reportWarmth(ctx context.Context) {
 	var deadline time.Time // zero: there is nothing to report
-	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.family.changed); {
+	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.host.monitor.WarmthChanged()); {
 		m.mu.Lock()
 		report, isLoading := m.survey()
 		isNew := !slices.Equal(report.Warm, m.mu.reported)
@@ -108,21 +109,18 @@ func (m *member) survey() (r spread.Report, isLoading bool) {
 	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0, HasHandlers: m.program.hasHandlers()}
 	m.mu.plan.Repeat(&r)
 	for i, p := range m.family.shards {
-		s := p.host.monitor.read()
-		isWanted := s.role != nil && !s.isElsewhere()
-		if s.hasFiles {
+		s := p.host.monitor.Read()
+		isWanted := s.Role != nil && !s.IsElsewhere()
+		if s.HasFiles {
 			r.Cached = append(r.Cached, i)
 		}
-		if s.isWarm() {
+		if s.CanTakeOver() {
 			r.Warm = append(r.Warm, i)
 		}
-		isLoading = isLoading || (isWanted && !s.isWarm())
+		isLoading = isLoading || (isWanted && !s.CanTakeOver())
 	}
 	return r, isLoading
 }
-
-// isWarm reports whether the instance could run the shard at once.
-func (s *status) isWarm() bool { return s.IsWarm && !s.hasFailed && !s.isLoading() && !s.isElsewhere() }
 
 // change calls fn with mu held, and then gives each shard the role that follows.
 func (m *member) change(fn func()) {
@@ -140,18 +138,16 @@ func (m *member) change(fn func()) {
 	m.family.budget.Divide(copies)
 
 	for i, crew := range plan.Shards {
-		d := dutyNone
+		d := status.None
 		if crew.Owner == own && m.hasPartitionsOf(i) && !slices.Contains(m.mu.resigned, i) {
-			d = dutyOwn
+			d = status.Own
 		} else if crew.Has(own) {
-			d = dutyFollow
+			d = status.Follow
 		}
-		m.family.shards[i].host.monitor.publish(func(s *status) {
-			s.isOwner = d == dutyOwn
-			s.isStandby = crew.Owner != own
-			s.isMoving = crew.Owner != crew.Target && crew.Target == own
-			s.plannedOwner = string(plan.Instances[crew.Owner].Address)
-			m.setDuty(s, i, d)
+		m.family.shards[i].host.monitor.Assign(status.Assignment{
+			Duty: d, Owner: string(plan.Instances[crew.Owner].Address),
+			IsStandby: crew.Owner != own, IsMoving: crew.Owner != crew.Target && crew.Target == own,
+			Consumer: m.mu.consumer, Resign: func() { m.resign(i) },
 		})
 	}
 }
@@ -164,21 +160,10 @@ func (m *member) hasPartitionsOf(shard int) bool {
 	return m.mu.consumer != nil && !slices.ContainsFunc(m.topics, isMissing)
 }
 
-// setDuty needs mu.
-func (m *member) setDuty(s *status, shard int, d duty) {
-	if s.role != nil && s.role.duty == d {
-		return
-	}
-	if s.role != nil {
-		s.role.end()
-	}
-	s.role = newRole(d)
-	s.hasFiles = s.hasFiles || d != dutyNone
-	s.role.membership = membership{consumer: m.mu.consumer, assigned: make(chan struct{}, 1)}
-	s.role.resign = func() {
-		m.change(func() { m.mu.resigned = append(m.mu.resigned, shard) })
-		m.askForRebalance()
-	}
+// resign gives up a shard that was fenced, until the next plan says who owns it.
+func (m *member) resign(shard int) {
+	m.change(func() { m.mu.resigned = append(m.mu.resigned, shard) })
+	m.askForRebalance()
 }
 
 func (m *member) askForRebalance() {
@@ -191,14 +176,14 @@ func (m *member) askForRebalance() {
 }
 
 func (m *member) Assigned(tps []stream.TopicPartition) {
-	if member := m.host.monitor.read().member; member != nil {
+	if member := m.host.monitor.Read().Member; member != nil {
 		member.Pause(tps...)
 	}
 	m.change(func() {
 		for _, tp := range tps {
 			m.mu.partitions[tp] = true
-			if s := m.family.ofPartition(tp.Partition).host.monitor.read(); s.isOwner {
-				chans.Signal(s.role.membership.assigned)
+			if s := m.family.ofPartition(tp.Partition).host.monitor.Read(); s.IsOwner {
+				chans.Signal(s.Role.Membership.Assigned)
 			}
 		}
 	})
@@ -226,10 +211,10 @@ func (m *member) awaitLastCommits(shards []*Processor, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, p := range shards {
-		if p.host.monitor.await(ctx, func(s *status) bool { return s.isOwner || !s.isWriting }) == nil {
+		if p.host.monitor.Await(ctx, func(s *status.Status) bool { return s.IsOwner || !s.IsWriting }) == nil {
 			continue
 		}
 		p.host.logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
-		p.host.monitor.publish(func(s *status) { s.IsWarm = s.IsWarm && !s.isWriting }) // it does not follow the log until then
+		p.host.monitor.FallBehindIfWriting()
 	}
 }

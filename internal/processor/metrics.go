@@ -9,43 +9,44 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // This file implements client.Processor, for the client's metrics and for the test kit.
 
-func (p *Processor) IsOwner() bool { return p.host.monitor.read().isOwner }
+func (p *Processor) IsOwner() bool { return p.host.monitor.Read().IsOwner }
 
-func (p *Processor) HasEnded() bool { return p.host.monitor.read().ended != nil }
+func (p *Processor) HasEnded() bool { return p.host.monitor.Read().Ended != nil }
 
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	s := p.host.monitor.read()
+	s := p.host.monitor.Read()
 	m := p.metricsOf(&s)
 	if s.State != nil && !m.IsReader {
 		tps := p.host.inputPartitions(&s)
-		m.Lag = lagOf(tps, s.position, p.host.endsOf(ctx, tps))
+		m.Lag = lagOf(tps, s.Position, p.host.endsOf(ctx, tps))
 	}
 	return m
 }
 
 // metricsOf returns all but the Lag, which needs a request.
-func (p *Processor) metricsOf(s *status) stream.ProcessorMetrics {
+func (p *Processor) metricsOf(s *status.Status) stream.ProcessorMetrics {
 	m := stream.ProcessorMetrics{
-		IsOwner: s.isOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.isLoading(), Lag: -1,
-		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.isDrained(),
-		Stuck: s.stuck.name, StuckSince: s.stuck.since, StuckErr: s.stuck.cause,
-		StuckIn: s.stuck.record.tp, StuckOffset: s.stuck.record.offset,
-		Holding: slices.Concat(s.heldInputs, s.HeldLookups), Unhandled: slices.Clone(s.unhandled),
-		Err: cmp.Or(s.ended, s.Failure, s.LookupsFailure, s.refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall())),
+		IsOwner: s.IsOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.IsLoading(), Lag: -1,
+		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.IsDrained(),
+		Stuck: s.Stuck.Name, StuckSince: s.Stuck.Since, StuckErr: s.Stuck.Cause,
+		StuckIn: s.Stuck.Record.In, StuckOffset: s.Stuck.Record.Offset,
+		Holding: slices.Concat(s.HeldInputs, s.HeldLookups), Unhandled: slices.Clone(s.Unhandled),
+		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall())),
 	}
-	for _, tp := range s.awaited {
-		if !slices.Contains(s.heldInputs, tp) {
+	for _, tp := range s.Awaited {
+		if !slices.Contains(s.HeldInputs, tp) {
 			m.Holding = append(m.Holding, tp)
 			m.Awaited = append(m.Awaited, tp)
 		}
 	}
 	if !m.IsLoading && !m.IsReader {
-		m.Inputs = s.inputMetrics(p.host.shard)
+		m.Inputs = inputMetrics(s, p.host.shard)
 	}
 	if s.State == nil {
 		m.LoadLeft += s.StateLeft
@@ -60,16 +61,16 @@ func (p *Processor) metricsOf(s *status) stream.ProcessorMetrics {
 }
 
 // inputMetrics says how far each input is behind the clock, as far as that is committed.
-func (s *status) inputMetrics(shard form.Shard) map[string]stream.InputMetrics {
+func inputMetrics(s *status.Status, shard form.Shard) map[string]stream.InputMetrics {
 	if s.State == nil {
 		return nil
 	}
 	all := map[string]stream.InputMetrics{}
-	for _, topic := range s.inputs {
+	for _, topic := range s.Inputs {
 		var m stream.InputMetrics
 		oldest, newest := form.Never, form.None
 		for _, tp := range shard.Partitions(topic.Name, topic.Partitions) {
-			stored, err := storedPosition(s.State, tp)
+			stored, err := status.StoredPosition(s.State, tp)
 			if stored == nil || err != nil || stored.Newest == 0 {
 				continue
 			}
@@ -88,8 +89,8 @@ func (s *status) inputMetrics(shard form.Shard) map[string]stream.InputMetrics {
 }
 
 // inputPartitions returns the host's partitions of the inputs that a status knows.
-func (h *host) inputPartitions(s *status) (tps []stream.TopicPartition) {
-	for _, topic := range s.inputs {
+func (h *host) inputPartitions(s *status.Status) (tps []stream.TopicPartition) {
+	for _, topic := range s.Inputs {
 		tps = append(tps, h.shard.Partitions(topic.Name, topic.Partitions)...)
 	}
 	return tps
@@ -120,23 +121,23 @@ func lagOf(tps []stream.TopicPartition, position positions, ends stream.Offsets)
 }
 
 func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
-	s := p.host.monitor.read()
+	s := p.host.monitor.Read()
 	switch {
-	case s.ended != nil:
-		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.ended)
-	case s.stuck.name != "":
-		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.stuck.name, s.stuck.cause)
-	case s.isLoading() || (s.term == nil && !s.isStandby && !p.host.config.ReadOnly):
+	case s.Ended != nil:
+		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.Ended)
+	case s.Stuck.Name != "":
+		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.Stuck.Name, s.Stuck.Cause)
+	case s.IsLoading() || (s.Term == nil && !s.IsStandby && !p.host.config.ReadOnly):
 		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v",
-			cmp.Or(s.groupFailure, s.Failure, s.LookupsFailure))
-	case s.term != nil:
-		if err := s.term.settle(ctx); err != nil {
+			cmp.Or(s.GroupFailure, s.Failure, s.LookupsFailure))
+	case s.Term != nil:
+		if err := s.Term.Settle(ctx); err != nil {
 			return client.Settlement{}, err
 		}
 	}
 	var settled client.Settlement
-	err := p.host.monitor.await(ctx, func(s *status) bool {
-		settled = client.Settlement{Checkpoints: map[int]int64{p.host.shard.Index: s.Checkpoint.Number}, Fired: s.fired}
+	err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
+		settled = client.Settlement{Checkpoints: map[int]int64{p.host.shard.Index: s.Checkpoint.Number}, Fired: s.Fired}
 		return s.Checkpoint.Number >= s.Committed
 	})
 	if err != nil {
@@ -147,8 +148,8 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 
 var errSomethingDue = errors.New("a window, a timer or a key's expiry is due")
 
-// settle waits for the commit of all calls so far. It returns an error if something is due, or will be once the owner has seen Idle pass.
-func (t *term) settle(ctx context.Context) error {
+// Settle waits for the commit of all calls so far. It returns an error if something is due, or will be once the owner has seen Idle pass.
+func (t *term) Settle(ctx context.Context) error {
 	if err := t.mu.LockWithin(ctx); err != nil {
 		return err
 	}

@@ -37,20 +37,12 @@ func (r *record) checkPlace(h *host) error {
 	if !r.isChecked(h) {
 		return nil
 	}
-	err := h.family.rule.Check(r.Record, r.partition.siblings, h.ruledOut)
+	err := h.family.rule.Check(r.Record, r.partition.siblings, h.whole.monitor.RuledOut)
 	if err == nil || r.partition.input.Misplaced == RejectMisplaced {
 		return err
 	}
 	err = fmt.Errorf("%w; to make dead letters of such records, set Input.Misplaced to RejectMisplaced", err)
 	return &fault.Postponed{Cause: err, Pause: misplacedPause}
-}
-
-// ruledOut returns the partitioners that a shard of this instance would refuse.
-func (h *host) ruledOut() (names []string) {
-	for _, shard := range h.family.shards {
-		names = append(names, shard.host.monitor.read().Checkpoint.RuledOut...)
-	}
-	return names
 }
 
 // notePlaced notes that the shard may now have state for a record's key. It needs mu.

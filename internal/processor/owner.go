@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -24,7 +25,7 @@ type owner struct {
 	follower   *follower.Follower
 	outputs    expectedOutputs
 	wallWait   *wallWait
-	membership membership
+	membership status.Membership
 	producer   stream.Producer
 
 	watching int64 // see watermark.Clock; 0: it begins with the next term
@@ -158,5 +159,5 @@ func (o *owner) noteFailedCommit(err error) {
 	o.needsCheckpoint = true
 	o.watching = 0 // producers may have had the same failure
 	o.host.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
-	o.host.monitor.publish(func(s *status) { s.Failure = err })
+	o.host.monitor.SetFailure(err)
 }

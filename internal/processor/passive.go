@@ -46,4 +46,4 @@ func (g *passive) checkInputs(ctx context.Context, t *term) watermark.Step {
 }
 
 // hidesExpired reports whether an owner's reads must not find the keys that are due by the wall clock. See passive.
-func (h *host) hidesExpired(p *program) bool { return !p.hasHandlers() && !h.config.Strict }
+func (h *host) hidesExpired(hasHandlers bool) bool { return !hasHandlers && !h.config.Strict }

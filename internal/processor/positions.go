@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -34,7 +35,7 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 
 func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
 	tps := o.host.shard.Partitions(topic.Name, topic.Partitions)
-	committed, err := o.membership.consumer.Committed(ctx, tps...)
+	committed, err := o.membership.Consumer.Committed(ctx, tps...)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +47,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 	wasRead := false // this very topic, before a partition was added
 	for _, tp := range tps {
 		s := start{host: o.host, tp: tp, topicID: topicID, isAdded: wasRead}
-		if s.stored, err = storedPosition(o.store.Cache(), tp); err != nil {
+		if s.stored, err = status.StoredPosition(o.store.Cache(), tp); err != nil {
 			return nil, err
 		}
 		if offset, ok := committed[tp]; ok {

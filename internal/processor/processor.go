@@ -9,7 +9,6 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -31,7 +30,9 @@ type Processor struct {
 }
 
 // New returns a processor that does nothing before Run.
-func New(c stream.Client, config Config) *Processor { return newProcessor(newHost(c, config)) }
+func New(c stream.Client, config Config) *Processor {
+	return newProcessor(newHost(c, config, newMonitor(config)))
+}
 
 func newProcessor(h *host) *Processor {
 	p := &Processor{host: h, erasing: make(chans.Mutex, 1)}
@@ -79,15 +80,12 @@ func (p *Processor) beginRun() (*run, error) {
 		return nil, fault.Invalid("processor %s is running already; each instance needs a call of New", p.host.config.Name)
 	}
 	if err := errors.Join(p.mu.mistakes...); err != nil {
-		p.host.monitor.publish(func(s *status) { s.ended = err })
+		p.host.monitor.RefuseRun(err)
 		return nil, err
 	}
 	p.mu.isRunning = true
 	r := &run{host: p.host, program: p.mu.program.clone(), outputs: expectedOutputs{}}
-	p.host.monitor.publish(func(s *status) {
-		s.program = r.program
-		s.ended = nil
-	})
+	p.host.monitor.BeginRun(r.program.outline())
 	return r, nil
 }
 
@@ -95,5 +93,5 @@ func (p *Processor) endRun(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.isRunning = false
-	p.host.monitor.publish(func(s *status) { *s = status{Status: follower.Status{Checkpoint: s.Checkpoint}, ended: err} })
+	p.host.monitor.EndRun(err)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -66,6 +67,11 @@ func (p *program) clone() *program {
 func (p *program) readsSameAs(other *program) bool {
 	hasSameInputs := maps.EqualFunc(p.inputs, other.inputs, func(_, _ *Input) bool { return true })
 	return hasSameInputs && maps.Equal(p.schema.Lookups, other.schema.Lookups)
+}
+
+// outline returns what the status shows of the program.
+func (p *program) outline() *status.Program {
+	return &status.Program{Inputs: slices.Sorted(maps.Keys(p.inputs)), Schema: &p.schema}
 }
 
 func (p *program) hasLookups() bool  { return len(p.schema.Lookups) > 0 }

@@ -3,12 +3,12 @@ package processor
 import (
 	"context"
 	"errors"
-	"maps"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,22 +28,22 @@ func (p *Processor) explainToReader(ctx context.Context, err error) error {
 
 // learnInput checks that the processor reads a topic, and shows the topic in the status.
 func (h *host) learnInput(ctx context.Context, topic string) error {
-	s, err := h.monitor.awaitState(ctx)
+	s, err := h.monitor.AwaitState(ctx)
 	if err != nil {
 		return err
 	}
 	first := stream.TopicPartition{Topic: topic, Partition: int32(h.shard.Index)}
-	if _, isKnown := s.position(first); isKnown {
+	if _, isKnown := s.Position(first); isKnown {
 		return nil
 	}
 
 	limited, cancel := context.WithTimeout(ctx, inputPatience)
 	defer cancel()
-	err = h.monitor.await(limited, func(s *status) bool {
-		if s.State == nil || s.program.inputs[topic] != nil {
+	err = h.monitor.Await(limited, func(s *status.Status) bool {
+		if s.State == nil || s.Program.HasInput(topic) {
 			return true
 		}
-		stored, err := storedPosition(s.State, first)
+		stored, err := status.StoredPosition(s.State, first)
 		return stored != nil || err != nil
 	})
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
@@ -60,18 +60,13 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 	} else if !fault.IsAny(err, kafka.ErrAccessDenied, stream.ErrUnknownTopic) {
 		return err
 	}
-	h.monitor.publish(func(s *status) {
-		inputs := map[string]stream.TopicInfo{}
-		maps.Copy(inputs, s.inputs)
-		inputs[topic] = info
-		s.inputs = inputs
-	})
+	h.monitor.AddInput(topic, info)
 	return nil
 }
 
 // catchUpAsReader waits for what the state topic, the inputs and the lookups have now.
 func (h *host) catchUpAsReader(ctx context.Context) error {
-	if _, err := h.monitor.awaitState(ctx); err != nil {
+	if _, err := h.monitor.AwaitState(ctx); err != nil {
 		return err
 	}
 	last, err := h.source.Last(ctx)
@@ -79,11 +74,11 @@ func (h *host) catchUpAsReader(ctx context.Context) error {
 		return err
 	}
 	var topics []string
-	if err := h.monitor.awaitLoaded(ctx, func(s *status) bool {
+	if err := h.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
 		if s.State == nil || s.TopicID != last.TopicID || s.Checkpoint.Number < last.Checkpoint.Number {
 			return false
 		}
-		topics, err = s.inputTopics()
+		topics, err = s.InputTopics()
 		return err == nil // otherwise the cache is replaced
 	}); err != nil {
 		return err

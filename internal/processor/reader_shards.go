@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 )
 
 // This file lets a reader follow a state with any number of shards, also through a split, and show them as one.
@@ -29,10 +30,11 @@ func (p *Processor) serveReader(ctx context.Context, r *run) error {
 }
 
 func (p *Processor) follow(ctx context.Context, r *run, count int) error {
-	next := newRole(dutyFollow)
-	defer next.end()
+	next := status.NewRole(status.Follow)
+	defer p.host.merged.Store(nil)
+	defer next.End()
 	if count == 1 {
-		p.host.monitor.publish(func(s *status) { s.role = next })
+		p.host.monitor.SetRole(next)
 		return r.serve(ctx, p.Disk)
 	}
 
@@ -42,8 +44,8 @@ func (p *Processor) follow(ctx context.Context, r *run, count int) error {
 	for _, shard := range parts.shards {
 		shard.mu.program = r.program
 	}
-	next.parts = parts
-	p.host.monitor.publish(func(s *status) { s.role = next })
+	p.host.merged.Store(parts)
+	p.host.monitor.SetRole(next)
 
 	instances := internals.ProcessorsOf(p.host.client)
 	instances.Add(p.host.config.Name, parts)

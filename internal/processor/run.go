@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
@@ -48,7 +49,7 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 	if r.host.config.ReadOnly {
 		work = r.follower.StandBy
 	}
-	stop(r.retry(ctx, showFailure, work))
+	stop(r.retry(ctx, r.host.monitor.SetFailure, work))
 	return cmp.Or(outer.Err(), context.Cause(ctx))
 }
 
@@ -57,10 +58,7 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 	r.store = follower.NewStore(r.host.source, dir)
 	r.follower = follower.New(r.store)
 	hasFiles := r.host.shard.IsOfMany() && r.store.HasFiles()
-	r.host.monitor.publish(func(s *status) {
-		s.kept = r.store.Kept
-		s.hasFiles = hasFiles
-	})
+	r.host.monitor.OpenStore(r.store.Kept, hasFiles)
 	var purging sync.WaitGroup
 	purging.Go(func() { r.store.PurgeAfterErasures(ctx) })
 	return func() {
@@ -73,14 +71,11 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 
 func (r *run) followLookups(ctx context.Context, dir *follower.Directory) error {
 	lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
-	r.host.monitor.publish(func(s *status) {
-		s.lookups = lookups
-		s.LookupsServed = 0
-	})
-	return r.retry(ctx, showLookupsFailure, lookups.Follow)
+	r.host.monitor.BeginLookups(lookups)
+	return r.retry(ctx, r.host.monitor.SetLookupsFailure, lookups.Follow)
 }
 
-func (r *run) newOwner(m membership) *owner {
+func (r *run) newOwner(m status.Membership) *owner {
 	return &owner{
 		host: r.host, program: r.program, store: r.store, follower: r.follower, membership: m, outputs: r.outputs, wallWait: &r.wallWait,
 		failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
@@ -102,7 +97,7 @@ func (r *run) runElection(outer context.Context) error {
 
 	untilWon, stopStanding := poll.EndingWith(ctx, e.won)
 	defer stopStanding()
-	err = r.retry(untilWon, showFailure, r.follower.StandBy)
+	err = r.retry(untilWon, r.host.monitor.SetFailure, r.follower.StandBy)
 	if ctx.Err() == nil && e.won.Err() != nil {
 		err = r.newOwner(e.membership).runTerms(ctx)
 	}
@@ -113,7 +108,7 @@ func (r *run) runElection(outer context.Context) error {
 }
 
 // retry calls work again and again, until ctx ends or an error is permanent. show puts the last error into the status.
-func (r *run) retry(ctx context.Context, show func(*status, error), work func(context.Context) error) error {
+func (r *run) retry(ctx context.Context, show func(error), work func(context.Context) error) error {
 	for failures := 1; ; failures++ {
 		began := time.Now()
 		err := work(ctx)
@@ -126,7 +121,7 @@ func (r *run) retry(ctx context.Context, show func(*status, error), work func(co
 			r.host.logger.Info("processor joins the election again", "cause", err)
 		default:
 			r.host.logger.Warn("processor cannot work for now, and will try again", "error", err)
-			r.host.publishToAll(func(s *status) { show(s, err) })
+			show(err)
 		}
 		if time.Since(began) > failureMemory {
 			failures = 1
@@ -134,7 +129,3 @@ func (r *run) retry(ctx context.Context, show func(*status, error), work func(co
 		chans.Sleep(ctx, retryBackoff.After(failures))
 	}
 }
-
-func showFailure(s *status, err error)        { s.Failure = err }
-func showLookupsFailure(s *status, err error) { s.LookupsFailure = err }
-func showGroupFailure(s *status, err error)   { s.groupFailure = err }

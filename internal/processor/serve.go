@@ -16,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 )
@@ -38,7 +39,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	defer t.endWith(o.store.Cache())()
 	if o.program.hasLookups() {
 		var lookups cache.Cache
-		if err := o.host.monitor.await(ctx, func(s *status) bool {
+		if err := o.host.monitor.Await(ctx, func(s *status.Status) bool {
 			lookups = s.Lookups
 			return lookups != nil
 		}); err != nil {
@@ -53,7 +54,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	t.clock.Watching = o.watching
 
 	c := &committer{
-		host: o.host, term: t, producer: o.producer, member: o.membership.consumer, store: o.store, outputs: o.outputs,
+		host: o.host, term: t, producer: o.producer, member: o.membership.Consumer, store: o.store, outputs: o.outputs,
 		knownTopics: map[string]bool{},
 	}
 	cause := o.serve(t, c)
@@ -68,7 +69,7 @@ func (t *term) endWith(c cache.Cache) (stop func() bool) {
 // loadTerm loads the state, and checks it against the program.
 func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	select {
-	case <-o.membership.assigned: // the partitions are looked up below
+	case <-o.membership.Assigned: // the partitions are looked up below
 	default:
 	}
 	if err := o.loadPastHangingTxns(ctx); err != nil {
@@ -152,7 +153,7 @@ func (o *owner) serve(t *term, c *committer) error {
 		t.end(errExited)
 		defer time.AfterFunc(poll.StopTimeout, giveUp).Stop()
 		background.Wait()
-		o.host.monitor.publish(func(s *status) { s.term = nil })
+		o.host.monitor.SetTerm(nil)
 	}()
 	background.Go(func() { c.commitAll(committing, o.batchLimit) })
 	background.Go(func() { o.endAtNewPartitions(t) })
@@ -170,13 +171,13 @@ func (o *owner) admitUpdates(t *term) {
 	if o.defersUpdates {
 		chans.Sleep(t.ctx, 2*maxBatchAge)
 	}
-	o.host.monitor.publish(func(s *status) { s.term = t })
+	o.host.monitor.SetTerm(t)
 }
 
 func (o *owner) endAtNewPartitions(t *term) {
 	select {
 	case <-t.ctx.Done():
-	case <-o.membership.assigned:
+	case <-o.membership.Assigned:
 		t.end(errNewPartitions)
 	}
 }

@@ -22,8 +22,6 @@ type Shards struct {
 	rule    *placement.Rule
 	budget  *cache.Budget
 	warming chan struct{} // see follower.Source
-	// changed tells the membership that a shard has gained or lost a copy.
-	changed chan struct{}
 	// isMerged says that a reader shows the shards as one, and so places no key.
 	isMerged bool
 }
@@ -32,7 +30,7 @@ type Shards struct {
 func NewShards(c stream.Client, config Config, count int) *Shards {
 	s := &Shards{
 		whole: New(c, config), rule: placement.NewRule(config.Partitioner, count), budget: cache.NewBudget(count),
-		warming: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)), changed: make(chan struct{}, 1),
+		warming: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 	if count == 1 {
 		s.shards = []*Processor{s.whole}
@@ -82,7 +80,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	}
 	h := whole.host
 	whole.program = runs[0].program
-	h.monitor.publish(func(st *status) { st.program = whole.program })
+	h.monitor.BeginRun(whole.program.outline())
 	dir, err := follower.OpenDirectory(outer, h.source, h.config.Dir, s.whole.Disk)
 	if err != nil {
 		return err
@@ -107,7 +105,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 		running.Go(func() { stop(whole.followLookups(ctx, dir)) })
 	}
 	if !h.config.ReadOnly {
-		stop(whole.retry(ctx, showGroupFailure, newMember(s, whole.program).run))
+		stop(whole.retry(ctx, h.monitor.SetGroupFailure, newMember(s, whole.program).run))
 	}
 	running.Wait()
 	return cmp.Or(outer.Err(), first())

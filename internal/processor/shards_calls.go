@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
@@ -44,7 +45,7 @@ func (s *Shards) Ready(ctx context.Context) error {
 		return err
 	}
 	for _, p := range s.shards {
-		if err := p.host.monitor.awaitLoaded(ctx, func(s *status) bool { return s.isElsewhere() || s.isWarm() }); err != nil {
+		if err := p.host.monitor.AwaitLoaded(ctx, func(s *status.Status) bool { return s.IsElsewhere() || s.CanTakeOver() }); err != nil {
 			return p.host.about(p.withReason(ctx, err))
 		}
 	}
@@ -54,11 +55,11 @@ func (s *Shards) Ready(ctx context.Context) error {
 // held returns the shards of which the instance should have a copy.
 func (s *Shards) held(ctx context.Context) (held []*Processor, _ error) {
 	for _, p := range s.shards {
-		r, err := p.host.monitor.awaitRole(ctx)
+		r, err := p.host.monitor.AwaitRole(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if r.duty != dutyNone {
+		if r.Duty != status.None {
 			held = append(held, p)
 		}
 	}
@@ -117,7 +118,7 @@ func drainTogether(ctx context.Context, shards []*Processor) error {
 	}
 	commits := func() (sum int64) {
 		for _, p := range shards {
-			sum += p.host.monitor.read().Checkpoint.Number
+			sum += p.host.monitor.Read().Checkpoint.Number
 		}
 		return sum
 	}

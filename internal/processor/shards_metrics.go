@@ -55,12 +55,12 @@ func (s *Shards) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 	all := client.Settlement{Checkpoints: map[int]int64{}}
 	for _, p := range s.shards {
-		shown := p.host.monitor.read()
-		if shown.isElsewhere() {
+		shown := p.host.monitor.Read()
+		if shown.IsElsewhere() {
 			continue
 		}
 		settled, err := p.Settle(ctx)
-		if err == nil && shown.isMoving {
+		if err == nil && shown.IsMoving {
 			err = errors.New("it is about to move to another instance")
 		}
 		if err != nil {
@@ -75,25 +75,25 @@ func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 // Metrics needs two requests for the lag, however many shards there are.
 func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	h := s.whole.host
-	whole := h.monitor.read()
+	whole := h.monitor.Read()
 	tps := h.inputPartitions(&whole)
-	ofGroup := whole.groupPositions(ctx, tps)
+	ofGroup := groupPositions(ctx, &whole, tps)
 	ends := h.endsOf(ctx, tps)
 
-	all := stream.ProcessorMetrics{IsReader: h.config.ReadOnly, Err: cmp.Or(whole.ended, whole.groupFailure, whole.LookupsFailure)}
+	all := stream.ProcessorMetrics{IsReader: h.config.ReadOnly, Err: cmp.Or(whole.Ended, whole.GroupFailure, whole.LookupsFailure)}
 	if whole.Lookups == nil {
 		all.LoadLeft = whole.LookupsLeft
 	}
 	for _, p := range s.bestInformed() {
-		shown := p.host.monitor.read()
+		shown := p.host.monitor.Read()
 		m := stream.ProcessorMetrics{IsElsewhere: true, Lag: -1}
-		if !shown.isElsewhere() {
+		if !shown.IsElsewhere() {
 			m = p.metricsOf(&shown)
 		}
 		if !m.IsReader {
-			m.Owner = shown.plannedOwner
+			m.Owner = shown.PlannedOwner
 		}
-		if shown.role != nil && !m.IsReader {
+		if shown.Role != nil && !m.IsReader {
 			m.Lag = lagOf(p.host.inputPartitions(&whole), ofGroup, ends)
 		}
 		addShard(&all, p.host.shard, m)

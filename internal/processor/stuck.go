@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -18,7 +19,7 @@ var handlerBackoff = kafka.Backoff{First: fault.ShortestPause, Longest: 30 * tim
 // stuck is a subject whose handler has failed. No other subject is handled until it is done.
 type stuck struct {
 	name     string
-	record   recordPlace
+	record   status.Place
 	due      *tables.DueEntry // nil for a record
 	since    time.Time
 	attempts int
@@ -46,11 +47,11 @@ func (f *failures) pause() time.Duration {
 
 func (f *failures) needsOwnBatch() bool { return f.stuck != nil && f.stuck.isAlone }
 
-func recordPlaceOf(s fmt.Stringer) recordPlace {
+func recordPlaceOf(s fmt.Stringer) status.Place {
 	if r, ok := s.(*record); ok {
-		return recordPlace{r.partition.tp, r.Offset}
+		return status.Place{In: r.partition.tp, Offset: r.Offset}
 	}
-	return recordPlace{}
+	return status.Place{}
 }
 
 // stuckOn returns the failures of a subject, or nil.
@@ -122,11 +123,11 @@ func (f *failures) clear() {
 }
 
 func (f *failures) publishStuck() {
-	var report stuckReport
+	var report status.Stuck
 	if st := f.stuck; st != nil && st.cause != nil {
-		report = stuckReport{st.name, st.record, st.since, st.cause}
+		report = status.Stuck{Name: st.name, Record: st.record, Since: st.since, Cause: st.cause}
 	}
-	f.host.monitor.publish(func(s *status) { s.stuck = report })
+	f.host.monitor.SetStuck(report)
 }
 
 // postpone lets all input wait for a subject.

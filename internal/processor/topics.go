@@ -132,7 +132,7 @@ func (h *host) describeInputs(ctx context.Context, p *program) (map[string]strea
 		}
 		byName[topic] = infos[0]
 	}
-	h.whole.publishToAll(func(s *status) { s.inputs = byName })
+	h.whole.monitor.SetInputs(byName)
 	return byName, nil
 }
 
@@ -145,16 +145,16 @@ func (h *host) openSender(ctx context.Context, p *program) error {
 	config.Partitioner = h.partitioner(p, true)
 	sender, err := h.client.NewProducer(ctx, config)
 	if err == nil {
-		h.publishToAll(func(s *status) { s.sender = sender })
+		h.monitor.SetSender(sender)
 	}
 	return err
 }
 
-func (h *host) sender() stream.Producer { return h.monitor.read().sender }
+func (h *host) sender() stream.Producer { return h.monitor.Read().Sender }
 
 func (h *host) closeSender() {
 	if sender := h.sender(); sender != nil {
-		h.publishToAll(func(s *status) { s.sender = nil })
+		h.monitor.SetSender(nil)
 		poll.Close(sender)
 	}
 }

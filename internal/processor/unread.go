@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -20,9 +19,11 @@ import (
 var errUnread = errors.New("has not been handled")
 
 // unreadError names a record, and matches errUnread.
-type unreadError recordPlace
+type unreadError status.Place
 
-func (e unreadError) Error() string { return fmt.Sprintf("%s offset %d %v", e.tp, e.offset, errUnread) }
+func (e unreadError) Error() string {
+	return fmt.Sprintf("%s offset %d %v", e.In, e.Offset, errUnread)
+}
 func (e unreadError) Unwrap() error { return errUnread }
 
 // stretch is the offsets of a partition from the state's position up to an end.
@@ -35,7 +36,7 @@ type stretch struct {
 func (h *host) checkAllRead(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
-	s := h.monitor.read()
+	s := h.monitor.Read()
 	if s.State == nil {
 		return cache.ErrEnded
 	}
@@ -47,15 +48,15 @@ func (h *host) checkAllRead(ctx context.Context) error {
 }
 
 // stretchesOfAll returns the stretches of all inputs of a state that is loaded.
-func (h *host) stretchesOfAll(ctx context.Context, s *status) (all []stretch, _ error) {
-	topics, err := s.inputTopics()
+func (h *host) stretchesOfAll(ctx context.Context, s *status.Status) (all []stretch, _ error) {
+	topics, err := s.InputTopics()
 	if err != nil {
 		return nil, err
 	}
 	for _, topic := range topics {
 		stretches, err := h.stretchesOf(ctx, s.State, topic)
 		// An input may have been retired, and an engine beside a running program does not know one that is empty.
-		mayBeUnknown := s.program.inputs[topic] == nil || h.config.ReadOnly
+		mayBeUnknown := !s.Program.HasInput(topic) || h.config.ReadOnly
 		if mayBeUnknown && errors.Is(err, stream.ErrUnknownTopic) {
 			continue
 		}
@@ -65,19 +66,6 @@ func (h *host) stretchesOfAll(ctx context.Context, s *status) (all []stretch, _ 
 		all = append(all, stretches...)
 	}
 	return all, nil
-}
-
-// inputTopics returns the inputs of the program. If it has none, it returns the topics in which the state has positions.
-func (s *status) inputTopics() (topics []string, _ error) {
-	if len(s.program.inputs) > 0 {
-		return slices.Sorted(maps.Keys(s.program.inputs)), nil
-	}
-	err := cache.Each(s.State, cache.Prefixed(form.KindPosition.Prefix()), func(p cache.Pair) bool {
-		topic, _, _ := form.SplitKey(p.Key)
-		topics = append(topics, topic)
-		return true
-	})
-	return slices.Compact(topics), err
 }
 
 // stretchesOf returns a stretch for each partition of a topic that has not been read to its present end.
@@ -97,7 +85,7 @@ func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string
 	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.admin.Groups(client.WithoutLag(ctx), h.config.Name) })
 	for _, tp := range tps {
 		s := stretch{tp: tp, end: ends[tp].Offset}
-		switch stored, err := storedPosition(state, tp); {
+		switch stored, err := status.StoredPosition(state, tp); {
 		case err != nil:
 			return nil, err
 		case stored == nil:

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -18,13 +19,10 @@ type NotOwner string
 
 func (NotOwner) Error() string { return "another instance is the processor's owner" }
 
-// knowsOtherOwner reports whether calls should be sent to another instance. A shard knows that from the plan, without a state.
-func (s *status) knowsOtherOwner() bool { return s.isStandby && (s.State != nil || s.role != nil) }
-
-func (h *host) refusalAt(s *status) NotOwner {
+func (h *host) refusalAt(s *status.Status) NotOwner {
 	address := s.Checkpoint.Owner
 	if h.shard.IsOfMany() {
-		address = s.plannedOwner
+		address = s.PlannedOwner
 	}
 	if address == h.config.Address { // this instance before a restart, so the new owner is not known yet
 		return ""
@@ -33,7 +31,7 @@ func (h *host) refusalAt(s *status) NotOwner {
 }
 
 func (h *host) notOwner() NotOwner {
-	s := h.monitor.read()
+	s := h.monitor.Read()
 	return h.refusalAt(&s)
 }
 
@@ -80,7 +78,7 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 		case (b.isRefused || errors.Is(b.err, stream.ErrFull)) && b.calls > 1: // the record may be another call's
 			isAlone = true
 		case b.isRefused, fault.IsAny(b.err, stream.ErrDiskFull, stream.ErrFull), failures+1 >= maxUpdateTries:
-			return withoutEffect(b.err)
+			return fault.WithoutEffect(b.err)
 		default:
 			failures++
 			chans.Sleep(ctx, commitBackoff.After(failures))
@@ -91,11 +89,11 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 // awaitTerm returns the term that takes calls. Errors: NotOwner; those of Run and of ctx.
 func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 	var refusal error
-	err := p.host.monitor.awaitLoaded(ctx, func(s *status) bool {
-		if t = s.term; t != nil && t.ctx.Err() == nil {
+	err := p.host.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
+		if t, _ = s.Term.(*term); t != nil && t.ctx.Err() == nil {
 			return true
 		}
-		if !s.knowsOtherOwner() {
+		if !s.KnowsOtherOwner() {
 			return false
 		}
 		refusal = p.host.refusalAt(s)
@@ -126,7 +124,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	now, closed := t.clock.ForUpdate(t.host.wall())
 	c := t.beginCall(now, closed)
 	defer c.end()
-	c.Reading.HidesExpired = t.host.hidesExpired(t.program)
+	c.Reading.HidesExpired = t.host.hidesExpired(t.program.hasHandlers())
 	t.watch.start()
 	defer t.watch.stop()
 	t.watch.enter(anUpdate{})

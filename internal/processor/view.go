@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/look"
 	"github.com/runnelmq/runnel/internal/processor/poll"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 )
 
@@ -58,8 +59,8 @@ type view struct {
 func (v *view) add(ctx context.Context, h *host) error {
 	var refusal error
 	committed := int64(math.MaxInt64) // before the call
-	err := h.monitor.awaitLoaded(ctx, func(s *status) bool {
-		if h.shard.IsOfMany() && s.isStandby && (s.isLoading() || s.isElsewhere() || s.isWriting) {
+	err := h.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
+		if h.shard.IsOfMany() && s.IsStandby && (s.IsLoading() || s.IsElsewhere() || s.IsWriting) {
 			refusal = h.refusalAt(s)
 			return true
 		}
@@ -71,15 +72,15 @@ func (v *view) add(ctx context.Context, h *host) error {
 
 // open takes a snapshot of each cache, and reports false if a cache is not ready. The caller holds the monitor's lock, so that no cache
 // is hidden meanwhile. The goroutine of Run handles a cache that has failed.
-func (v *view) open(h *host, s *status) bool {
-	if s.isLoading() {
+func (v *view) open(h *host, s *status.Status) bool {
+	if s.IsLoading() {
 		return false
 	}
 	state, err := s.State.Snapshot()
 	if err != nil {
 		return false
 	}
-	if s.program.hasLookups() && v.lookups == nil {
+	if s.Program.HasLookups() && v.lookups == nil {
 		lookups, err := s.Lookups.Snapshot()
 		if err != nil {
 			state.Close()
@@ -95,8 +96,8 @@ func (v *view) open(h *host, s *status) bool {
 	if len(v.states) > 1 {
 		all = mergedState{v.states, cache.NewMerge(v.states)}
 	}
-	v.reading = tables.NewReading(&s.program.schema, all, v.lookups)
-	v.reading.HidesExpired = s.isOwner && h.hidesExpired(s.program)
+	v.reading = tables.NewReading(s.Program.Schema, all, v.lookups)
+	v.reading.HidesExpired = s.IsOwner && h.hidesExpired(s.Program.HasHandlers())
 	return true
 }
 
@@ -123,7 +124,7 @@ func (p *Processor) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 }
 
 func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot, _ error) {
-	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.monitor.read().State == nil }) {
+	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.monitor.Read().State == nil }) {
 		return nil, nil
 	}
 	for _, p := range shards {
@@ -141,16 +142,16 @@ func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot
 
 // latestSnapshot may return nil. An instance that is not the owner gets a moment to read the last commit.
 func (p *Processor) latestSnapshot(ctx context.Context) (state cache.Snapshot) {
-	before := p.host.monitor.read()
+	before := p.host.monitor.Read()
 	limited, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
 	wanted := before.Committed
-	if before.term == nil {
+	if before.Term == nil {
 		if last, err := p.host.source.Last(limited); err == nil { // otherwise the cache is the best that there is
 			wanted = last.Checkpoint.Number
 		}
 	}
-	_ = p.host.monitor.await(limited, func(s *status) bool { // the caller then loads the state by itself
+	_ = p.host.monitor.Await(limited, func(s *status.Status) bool { // the caller then loads the state by itself
 		if s.State != nil && s.Checkpoint.Number >= wanted {
 			state, _ = s.State.Snapshot() // the goroutine of Run handles a cache that has failed
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -19,9 +20,9 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 	}
 	var sender stream.Producer
 	isDrained := false
-	if err := p.host.monitor.await(ctx, func(s *status) bool {
-		sender = s.sender
-		isDrained = s.isDrained()
+	if err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
+		sender = s.Sender
+		isDrained = s.IsDrained()
 		return sender != nil
 	}); err != nil {
 		return stream.Receipt{}, err
@@ -56,25 +57,22 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 }
 
 func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) error {
-	var running *program
-	if err := p.host.monitor.await(ctx, func(s *status) bool {
-		running = s.program
-		return true
-	}); err != nil {
+	running, err := p.host.monitor.AwaitProgram(ctx)
+	if err != nil {
 		return err
 	}
 
-	isInput, isLookup := running.inputs[receipt.Topic] != nil, running.schema.Lookups[receipt.Topic]
+	isInput, isLookup := running.HasInput(receipt.Topic), running.Schema.Lookups[receipt.Topic]
 	if !isInput && !isLookup && !p.host.config.ReadOnly {
 		return p.host.errNotRead(receipt.Topic)
 	}
 	if isLookup {
-		if err := p.host.whole.monitor.awaitLookups(ctx); err != nil || !isInput {
+		if err := p.host.whole.monitor.AwaitLookups(ctx); err != nil || !isInput {
 			return err
 		}
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
-	if as.duty == dutyNone {
+	if as.duty == status.None {
 		return p.host.awaitGroup(ctx, []stretch{{tp, receipt.Offset, receipt.Offset + 1}})
 	}
 	if p.host.config.ReadOnly {
@@ -85,10 +83,10 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 	p.host.waits.Add(1)
 	defer p.host.waits.Add(-1)
 	isHandled := false
-	err := p.host.monitor.await(ctx, func(s *status) bool {
-		offset, isKnown := s.position(tp)
+	err = p.host.monitor.Await(ctx, func(s *status.Status) bool {
+		offset, isKnown := s.Position(tp)
 		isHandled = isKnown && offset > receipt.Offset
-		return isHandled || s.isDrained()
+		return isHandled || s.IsDrained()
 	})
 	if err == nil && !isHandled {
 		return fault.ErrDrained

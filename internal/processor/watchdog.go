@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/processor/status"
 )
 
 // slowCall is how long a call runs before it counts as stuck.
@@ -25,7 +27,7 @@ type watchdog struct {
 	// subject is the subject of the running call, or nil.
 	subject fmt.Stringer
 	// replaced is what the status has shown before the report, or nil if there is no report.
-	replaced *stuckReport
+	replaced *status.Stuck
 }
 
 func (w *watchdog) start() {
@@ -44,12 +46,9 @@ func (w *watchdog) report() {
 	if w.subject == nil || w.replaced != nil {
 		return
 	}
-	report := stuckReport{w.subject.String(), recordPlaceOf(w.subject), time.Now().Add(-slowCall), errSlowCall}
-	w.host.logger.Error("processor is stuck", "on", report.name, "error", report.cause)
-	w.host.monitor.publish(func(s *status) {
-		w.replaced = new(s.stuck)
-		s.stuck = report
-	})
+	report := status.Stuck{Name: w.subject.String(), Record: recordPlaceOf(w.subject), Since: time.Now().Add(-slowCall), Cause: errSlowCall}
+	w.host.logger.Error("processor is stuck", "on", report.Name, "error", report.Cause)
+	w.replaced = new(w.host.monitor.SetStuck(report))
 }
 
 func (w *watchdog) enter(subject fmt.Stringer) {
@@ -65,10 +64,6 @@ func (w *watchdog) leave() {
 	if w.replaced == nil {
 		return
 	}
-	w.host.monitor.publish(func(s *status) {
-		if s.stuck.cause == errSlowCall {
-			s.stuck = *w.replaced
-		}
-	})
+	w.host.monitor.RestoreStuck(errSlowCall, *w.replaced)
 	w.replaced = nil
 }

@@ -167,8 +167,9 @@ var sameLayer = map[string][]string{
 	"internal/copies/replica": {"internal/copies/backup"},
 	"tests/crash":             {"internal/tool/offline"},
 
-	"internal/processor": processorParts("watermark", "tables", "follower", "look", "cache", "form", "poll", "fault", "advice",
-		"placement", "spread"),
+	"internal/processor": processorParts("cache", "fault", "follower", "form", "look", "placement", "poll", "spread", "status",
+		"tables", "watermark"),
+	"internal/processor/status":    processorParts("cache", "fault", "follower", "form", "poll", "tables"),
 	"internal/processor/placement": processorParts("fault"),
 	"internal/processor/watermark": processorParts("form"),
 	"internal/processor/tables":    processorParts("cache", "form", "fault", "advice"),

@@ -88,3 +88,11 @@ func CheckName(name string) error {
 	}
 	return nil
 }
+
+// WithoutEffect returns the error of an aborted transaction, in which it no longer matters whether a record was written.
+func WithoutEffect(err error) error {
+	if !errors.Is(err, stream.ErrOutcomeUnknown) {
+		return err
+	}
+	return fmt.Errorf("%w: %v", stream.ErrTxnAborted, err)
+}
