@@ -48,7 +48,7 @@ func (c *committer) lacksOutput(ctx context.Context, b *batch) bool {
 	case b.calls > 1 || b.hasUpdates: // neither a split nor an Update's error makes a dead letter
 		return true
 	}
-	if _, err := c.host.source.End(ctx); err != nil { // the failure of a record there also fails the output
+	if _, err := c.host.Source.End(ctx); err != nil { // the failure of a record there also fails the output
 		return false
 	}
 	for _, topic := range b.outputTopics {
@@ -56,7 +56,7 @@ func (c *committer) lacksOutput(ctx context.Context, b *batch) bool {
 		if used == nil {
 			continue
 		}
-		if _, err := c.host.admin.EndOffsets(ctx, stream.TopicPartition{Topic: topic}); errors.Is(err, stream.ErrUnknownTopic) {
+		if _, err := c.host.Admin.EndOffsets(ctx, stream.TopicPartition{Topic: topic}); errors.Is(err, stream.ErrUnknownTopic) {
 			return used.IsFinal()
 		}
 	}

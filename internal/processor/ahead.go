@@ -38,7 +38,7 @@ func (p *prepared) take() Decoded {
 
 // decodeAhead starts to prepare the records of a poll, if that is worth a goroutine.
 func (f *fetcher) decodeAhead(records []record) {
-	budget := f.host.source.Budget
+	budget := f.host.Source.Budget
 	hasSpareCore := budget.Share(runtime.GOMAXPROCS(0)) > 1
 	if len(records) < 2*headStart || f.inputs.bytes > budget.Share(maxAheadBytes) || !hasSpareCore {
 		return

@@ -28,7 +28,7 @@ func (m *member) Assign(members []stream.GroupMember, partitions map[string]int3
 	for i, crew := range plan.Shards {
 		owner := byInstance[plan.Instances[crew.Owner].ID]
 		for _, topic := range owner.Topics {
-			tps := m.family.shards[i].host.shard.Partitions(topic, int(partitions[topic]))
+			tps := m.family.shards[i].host.Shard.Partitions(topic, int(partitions[topic]))
 			assignment[owner.ID] = append(assignment[owner.ID], tps...)
 		}
 	}
@@ -74,7 +74,7 @@ func (m *member) Follow(encoded []byte) {
 		return
 	}
 	plan, err := spread.ParsePlan(encoded, len(m.family.shards))
-	m.host.monitor.SetGroupFailure(err)
+	m.host.Monitor.SetGroupFailure(err)
 	if plan.IndexOf(m.self.ID) != spread.NoInstance {
 		m.change(func() {
 			m.mu.plan = plan

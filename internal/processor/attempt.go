@@ -32,7 +32,7 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !l.isInterrupted(ctx, failure) {
 		failure = l.setAside(s, failure, omitsContent)
 	}
-	l.wall = l.host.wall()
+	l.wall = l.host.Wall()
 
 	switch {
 	case failure == nil:
@@ -53,7 +53,7 @@ func (l *loop) isInterrupted(ctx context.Context, rejection error) bool {
 	if ctx.Err() == nil {
 		return false
 	}
-	return l.host.config.Strict || fault.IsAny(rejection, ctx.Err(), context.Cause(ctx)) ||
+	return l.host.Config.Strict || fault.IsAny(rejection, ctx.Err(), context.Cause(ctx)) ||
 		strings.Contains(rejection.Error(), ctx.Err().Error())
 }
 
@@ -68,7 +68,7 @@ func (l *loop) callHandler(ctx context.Context, s subject, now, closed int64, om
 	defer func() {
 		if v := recover(); v != nil {
 			if past := l.failures.stuckOn(s); past == nil || !errors.Is(past.cause, errPanic) {
-				l.host.logger.Error("a handler has panicked", "on", s.String(), "panic", v, "stack", string(debug.Stack()))
+				l.host.Logger.Error("a handler has panicked", "on", s.String(), "panic", v, "stack", string(debug.Stack()))
 			}
 			err = c.Reading.Outcome(fmt.Errorf("%w: %v", errPanic, v))
 		}
@@ -93,10 +93,10 @@ func (l *loop) setAside(s subject, reason error, omitsContent bool) error {
 	if c.Reading.Err() != nil {
 		return c.Reading.Err()
 	}
-	c.addCopy(l.host.config.deadTopic(), s, reason.Error(), omitsContent)
+	c.addCopy(l.host.Config.DeadTopic(), s, reason.Error(), omitsContent)
 	l.term.open.dead++
 	l.keep(c, s)
-	l.host.logger.Warn("processor makes a dead letter", "of", s.String(), "topic", l.host.config.deadTopic(), "reason", reason)
+	l.host.Logger.Warn("processor makes a dead letter", "of", s.String(), "topic", l.host.Config.DeadTopic(), "reason", reason)
 	return nil
 }
 

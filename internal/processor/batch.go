@@ -78,17 +78,17 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 	last := t.checkpoint
 	b.checkpoint = form.Checkpoint{
 		Format: last.Format, Number: last.Number + 1, ID: form.NewID(), Previous: last.ID,
-		Clock: t.clock.Clock, Owner: t.host.config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
+		Clock: t.clock.Clock, Owner: t.host.Config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
 		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs), RuledOut: last.RuledOut, Erased: last.Erased,
 	}
 	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)
 	}
-	b.checkpoint.SetShards(t.host.shard.Count)
+	b.checkpoint.SetShards(t.host.Shard.Count)
 	if last.Number == 0 {
 		b.checkpoint.History = form.NewID()
-		b.checkpoint.StartedAt = t.host.wall()
+		b.checkpoint.StartedAt = t.host.Wall()
 	}
 	if b.erasedAt != 0 {
 		b.checkpoint.CountErasure(b.erasedAt)
@@ -130,7 +130,7 @@ const maxOutputs = 16
 
 // recentOutputs returns the Outputs of a batch's checkpoint, given those of the last.
 func (t *term) recentOutputs(b *batch, last []string) []string {
-	if t.host.isEmbedded {
+	if t.host.IsEmbedded {
 		return nil
 	}
 	recent := slices.Clone(b.outputTopics)

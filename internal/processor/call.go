@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,6 +33,9 @@ func (t *term) beginCall(now, closed int64) *Call {
 	t.effects = effects{outputsBefore: len(t.open.output), topics: t.effects.topics[:0]}
 	return &Call{Writing: t.state.Begin(now, closed), effects: &t.effects, term: t}
 }
+
+// Instance returns that of the call's processor.
+func (c *Call) Instance() *instance.Instance { return c.term.host.Instance }
 
 func (c *Call) output() []stream.Record { return c.term.open.output[c.outputsBefore:] }
 
@@ -81,7 +85,7 @@ func (c *Call) Produce(r stream.Record, createsTopic bool) {
 	if !c.Reading.IsUsable() {
 		return
 	}
-	if r.Topic == c.term.host.config.StateTopic() {
+	if r.Topic == c.term.host.Config.StateTopic() {
 		c.Reading.Fail(fmt.Errorf("%w: only the processor writes to %s", stream.ErrInvalidTopic, r.Topic))
 		return
 	}

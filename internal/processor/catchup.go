@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -24,7 +25,7 @@ const probePauseFactor = 10
 
 // CatchUp is state.Processor.CatchUp.
 func (p *Processor) CatchUp(ctx context.Context) error {
-	if err := p.host.checkCaller(ctx, "CatchUp"); err != nil {
+	if err := p.host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
 	return p.withReason(ctx, p.host.inRole(ctx, func(ctx context.Context, r *role) error {
@@ -33,7 +34,7 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 			return r.parts.CatchUp(ctx)
 		case r.duty == status.None:
 			return p.host.catchUpByGroup(ctx)
-		case p.host.config.ReadOnly:
+		case p.host.Config.ReadOnly:
 			return p.host.catchUpAsReader(ctx)
 		}
 		return p.host.catchUp(ctx, false)
@@ -46,7 +47,7 @@ func (p *Processor) withReason(ctx context.Context, err error) error {
 		return err
 	}
 	reason := p.Explain(stream.TopicPartition{})
-	if s := p.host.monitor.Read(); reason == "" && s.IsOwner && len(s.Program.Inputs) == 0 {
+	if s := p.host.Monitor.Read(); reason == "" && s.IsOwner && len(s.Program.Inputs) == 0 {
 		reason = "; no instance with inputs is running"
 	}
 	return fmt.Errorf("%w%s", err, reason)
@@ -59,7 +60,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 	for idleWaits := 0; err == nil && len(left) > 0; {
 		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
-		_ = h.monitor.Await(limited, func(s *status.Status) bool { // an error that matters is returned below
+		_ = h.Monitor.Await(limited, func(s *status.Status) bool { // an error that matters is returned below
 			left, hasAdvanced = advance(left, s.Position)
 			isDrained = s.IsDrained()
 			isReplaced = needsOwner && s.KnowsOtherOwner()
@@ -67,7 +68,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		})
 		cancel()
 		if isReplaced {
-			return h.notOwner()
+			return h.NotOwner()
 		}
 		if hasAdvanced {
 			idleWaits = 0
@@ -86,30 +87,30 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		case errors.Is(found, errUnread) && isDrained:
 			err = fmt.Errorf("%w: %v", fault.ErrDrained, found)
 		default: // the processor meets any other error too
-			err = cmp.Or(h.monitor.Read().Ended, ctx.Err())
+			err = cmp.Or(h.Monitor.Read().Ended, ctx.Err())
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return h.whole.monitor.AwaitLookups(ctx)
+	return h.Shared.Monitor.AwaitLookups(ctx)
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
 func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 	for failures := 1; ; failures++ {
-		loaded, err := h.monitor.AwaitState(ctx)
+		loaded, err := h.Monitor.AwaitState(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if loaded.IsElsewhere() {
-			return nil, h.refusalAt(&loaded)
+			return nil, h.NotOwnerAt(&loaded)
 		}
 		left, err := h.stretchesOfAll(ctx, &loaded)
-		if !isOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
+		if !fault.IsOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
 			return left, err
 		}
-		if !chans.Sleep(ctx, retryBackoff.After(failures)) {
+		if !chans.Sleep(ctx, instance.RetryBackoff.After(failures)) {
 			return nil, fmt.Errorf("%w: %v", ctx.Err(), err)
 		}
 	}

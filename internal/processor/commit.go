@@ -87,7 +87,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	c.hasCommitted = true
 	b.subject = nil // it keeps a whole poll in memory
 	c.outputs.noteWritten(b.outputTopics)
-	c.host.monitor.Commit(b.checkpoint.Number, b.fired)
+	c.host.Monitor.Commit(b.checkpoint.Number, b.fired)
 	c.releaseCallers(b)
 	return c.store.Advance(records, offset, b.checkpoint)
 }
@@ -145,7 +145,7 @@ func (c *committer) createTopics(ctx context.Context, b *batch) error {
 			continue
 		}
 		c.outputs.expect(topic)
-		if err := c.host.createIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
+		if err := c.host.CreateIfMissing(ctx, topic, stream.TopicConfig{}); err != nil {
 			return fault.About("topic "+kafka.Printable(topic), err)
 		}
 		c.knownTopics[topic] = true
@@ -157,7 +157,7 @@ func (c *committer) createTopics(ctx context.Context, b *batch) error {
 func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfirmed *client.Unconfirmed) (int64, error) {
 	var output stream.Sender = txn
 	if sabotage.On(sabotage.OutputOutsideTxn) {
-		output = c.host.sender()
+		output = c.host.Sender()
 	}
 	callback := b.outputCallback()
 	var starts outputStarts
@@ -167,7 +167,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 	for i := range b.output {
 		output.Produce(ctx, &b.output[i], callback)
 	}
-	record := stream.Record{Topic: c.host.config.StateTopic()}
+	record := stream.Record{Topic: c.host.Config.StateTopic()}
 	if b.freesSpace(c.store.Mark().Checkpoint.Digest) {
 		record.Headers = []stream.Header{{Key: kafka.HeaderDeletes}}
 	}
@@ -222,7 +222,7 @@ func (c *committer) commitUntilKnown(ctx context.Context, txn stream.Txn) (outco
 			return outcome, err
 		}
 		if elapsed := time.Since(began); elapsed > slowCommit {
-			c.host.logger.Warn("processor waits for the outcome of a commit", "elapsed", elapsed.Round(time.Second), "error", err)
+			c.host.Logger.Warn("processor waits for the outcome of a commit", "elapsed", elapsed.Round(time.Second), "error", err)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (p *Processor) drain(ctx context.Context) error {
 	defer p.host.drains.add(watermark.CaughtUp)()
 
 	var last status.Status
-	err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
+	err := p.host.Monitor.Await(ctx, func(s *status.Status) bool {
 		last = *s
 		return s.IsDrained() || len(s.Unhandled) > 0 || s.KnowsOtherOwner()
 	})
@@ -52,7 +52,7 @@ func (p *Processor) drain(ctx context.Context) error {
 		return fault.Invalid("Drain cannot finish the windows or timers %q, which have no handler; call Handle for them before Run, "+
 			"and drain again", last.Unhandled)
 	case !last.IsDrained():
-		return p.host.notOwner()
+		return p.host.NotOwner()
 	case last.Checkpoint.Clock.Drain == form.DrainEndless:
 		return errEndlessDrain
 	}
@@ -113,9 +113,9 @@ func (l *loop) followDrain() {
 	if r := l.term.inputs.earliest(); r != nil && l.term.clock.Drain.IsOver() && !l.drain.hasRefused {
 		l.drain.hasRefused = true
 		err := fmt.Errorf("%w: %s is not handled; to continue, although closed windows can then open again, %s",
-			fault.ErrDrained, r, l.host.source.Advice().ResetClock())
-		l.host.logger.Error("input has come after Drain", "error", err)
-		l.host.monitor.RefuseInput(err)
+			fault.ErrDrained, r, l.host.Source.Advice().ResetClock())
+		l.host.Logger.Error("input has come after Drain", "error", err)
+		l.host.Monitor.RefuseInput(err)
 	}
 }
 

@@ -39,7 +39,7 @@ func (d *dueEntry) warnOfRepeats(c *Call) {
 	}
 	next, isSet := c.Reading.Get(form.KindTimer, d.Handled.Name, d.Due.Key)
 	if repeats := (d.goal - at) / max(next.Due-at, 1); isSet && repeats > manyRepeats {
-		c.term.host.warnOnce("repeats of "+d.Handled.Name, "a timer sets itself again, and fires for each of its periods while the clock "+
+		c.term.host.WarnOnce("repeats of "+d.Handled.Name, "a timer sets itself again, and fires for each of its periods while the clock "+
 			"jumps; if a record had a wrong time, let its handler reject such records, and let the timer's handler stop the old timer",
 			"timer", d.String(), "clock_moves_to", form.FormatTime(d.goal), "repeats", repeats)
 	}

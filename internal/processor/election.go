@@ -12,6 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
@@ -19,9 +21,6 @@ import (
 
 // sessionTimeout is how long a cluster waits for an owner that has died.
 const sessionTimeout = 10 * time.Second
-
-// errNotOwner means that another instance may be the owner now.
-var errNotOwner = errors.New("this instance is no longer the owner")
 
 // election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
@@ -39,14 +38,14 @@ type election struct {
 // groupTopics returns the topics to which an instance subscribes.
 func (h *host) groupTopics(p *program) []string {
 	if len(p.inputs) == 0 {
-		return []string{h.config.lateTopic()} // which stays empty then, so the group has no lag
+		return []string{h.Config.LateTopic()} // which stays empty then, so the group has no lag
 	}
 	return slices.Sorted(maps.Keys(p.inputs))
 }
 
 func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream.RebalanceListener) stream.ConsumerConfig {
 	return stream.ConsumerConfig{
-		Group: h.config.Name, Topics: h.groupTopics(p), Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
+		Group: h.Config.Name, Topics: h.groupTopics(p), Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
 		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{assignor}, Listener: listener,
 	}
 }
@@ -55,7 +54,7 @@ func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream
 func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
 	e := &election{host: h, done: make(chan struct{}), membership: status.NewMembership(nil)}
 	var err error
-	e.membership.Consumer, err = h.client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.config.lateTopic()}, e))
+	e.membership.Consumer, err = h.Client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.Config.LateTopic()}, e))
 	if err != nil {
 		return nil, h.explainGroup(err)
 	}
@@ -70,7 +69,7 @@ func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
 
 func (h *host) explainGroup(err error) error {
 	if errors.Is(err, stream.ErrInconsistentProtocol) {
-		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", h.config.Name, err)
+		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", h.Config.Name, err)
 	}
 	return err
 }
@@ -82,7 +81,7 @@ func (e *election) poll() error {
 			return err
 		}
 	}
-	e.host.monitor.CloseElection()
+	e.host.Monitor.CloseElection()
 	return stayInGroup(e.ctx, e.membership.Consumer)
 }
 
@@ -93,12 +92,12 @@ func stayInGroup(ctx context.Context, member stream.Consumer) error {
 			return err
 		}
 	}
-	return errNotOwner
+	return fault.ErrNotOwner
 }
 
 // backOff pauses if an error is retriable. It reports whether the caller should retry.
 func backOff(ctx context.Context, err error) bool {
-	return stream.IsRetriable(err) && chans.Sleep(ctx, retryBackoff.First)
+	return stream.IsRetriable(err) && chans.Sleep(ctx, instance.RetryBackoff.First)
 }
 
 func (e *election) hasOtherOwner() bool {
@@ -106,7 +105,7 @@ func (e *election) hasOtherOwner() bool {
 	if own.Generation < 0 {
 		return false
 	}
-	groups, err := e.host.admin.Groups(client.WithoutLag(e.ctx), own.Group)
+	groups, err := e.host.Admin.Groups(client.WithoutLag(e.ctx), own.Group)
 	return err == nil && slices.ContainsFunc(groups[0].Members, func(m stream.MemberInfo) bool {
 		return m.MemberID != own.MemberID && len(m.Assignment) > 0
 	})
@@ -114,20 +113,20 @@ func (e *election) hasOtherOwner() bool {
 
 func (e *election) Assigned(tps []stream.TopicPartition) {
 	e.membership.Consumer.Pause(tps...)
-	e.host.monitor.WinElection()
+	e.host.Monitor.WinElection()
 	chans.Signal(e.membership.Assigned)
 	e.win()
 }
 
-func (e *election) Revoked([]stream.TopicPartition) { e.end(errNotOwner) }
-func (e *election) Lost([]stream.TopicPartition)    { e.end(errNotOwner) }
+func (e *election) Revoked([]stream.TopicPartition) { e.end(fault.ErrNotOwner) }
+func (e *election) Lost([]stream.TopicPartition)    { e.end(fault.ErrNotOwner) }
 
 func (e *election) leave() {
-	e.end(errNotOwner)
+	e.end(fault.ErrNotOwner)
 	<-e.done
 	poll.Close(e.membership.Consumer)
 	e.win()
-	e.host.monitor.LeaveElection()
+	e.host.Monitor.LeaveElection()
 }
 
 // oneOwner is the assignor. It prefers a member with inputs, then the present owner, and then the first member by id.

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -28,10 +29,10 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 		if err == nil {
 			return h.awaitGroup(ctx, left)
 		}
-		if !isOutage(err) {
+		if !fault.IsOutage(err) {
 			return err
 		}
-		if !chans.Sleep(ctx, retryBackoff.After(failures)) {
+		if !chans.Sleep(ctx, instance.RetryBackoff.After(failures)) {
 			return fmt.Errorf("%w: %v", ctx.Err(), err)
 		}
 	}
@@ -39,7 +40,7 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 
 // wholeInputs returns stretches from the start. An instance without inputs takes those of the other members.
 func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
-	topics := slices.Collect(maps.Keys(h.monitor.Read().Inputs))
+	topics := slices.Collect(maps.Keys(h.Monitor.Read().Inputs))
 	if len(topics) == 0 {
 		var err error
 		if topics, err = h.assignedInputs(ctx); err != nil {
@@ -57,7 +58,7 @@ func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
 }
 
 func (h *host) assignedInputs(ctx context.Context) ([]string, error) {
-	groups, err := h.admin.Groups(client.WithoutLag(ctx), h.config.Name)
+	groups, err := h.Admin.Groups(client.WithoutLag(ctx), h.Config.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +71,7 @@ func (h *host) assignedInputs(ctx context.Context) ([]string, error) {
 	if len(topics) == 0 || groups[0].State != "Stable" {
 		return nil, fmt.Errorf("%w: the group is rebalancing", stream.ErrTimeout)
 	}
-	delete(topics, h.config.lateTopic())
+	delete(topics, h.Config.LateTopic())
 	return slices.Collect(maps.Keys(topics)), nil
 }
 
@@ -84,7 +85,7 @@ func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { r
 func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
 	for tries := 1; ; tries++ {
-		s := h.whole.monitor.Read()
+		s := h.Shared.Monitor.Read()
 		if s.Ended != nil {
 			return s.Ended
 		}
@@ -109,7 +110,7 @@ func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
 			shard := h.family.ofPartition(left[0].tp.Partition).host
 			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
-				ctx.Err(), shard.shard.Index, shard.monitor.Read().PlannedOwner, left[0].tp, left[0].from)
+				ctx.Err(), shard.Shard.Index, shard.Monitor.Read().PlannedOwner, left[0].tp, left[0].from)
 		}
 	}
 }
@@ -121,11 +122,11 @@ func (h *host) probe(ctx context.Context, left []stretch) (isOver bool, _ error)
 	if !ok {
 		return found == nil, nil
 	}
-	last, err := h.family.ofPartition(unread.In.Partition).host.source.Last(ctx)
+	last, err := h.family.ofPartition(unread.In.Partition).host.Source.Last(ctx)
 	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
 		return false, nil
 	}
-	s := h.whole.monitor.Read()
+	s := h.Shared.Monitor.Read()
 	offset, isKnown := groupPositions(ctx, &s, []stream.TopicPartition{unread.In})(unread.In) // the drain may have handled it meanwhile
 	return isKnown && offset <= unread.Offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
@@ -48,14 +49,14 @@ func (f *fetcher) fetchEnds(ctx context.Context, step watermark.Step) (err error
 		return nil
 	}
 
-	at := watermark.Stamp{Round: f.inputs.merge.Round, Wall: f.host.wall()}
+	at := watermark.Stamp{Round: f.inputs.merge.Round, Wall: f.host.Wall()}
 	var ends stream.Offsets
-	if len(retried) > 0 || !f.host.isRemote {
+	if len(retried) > 0 || !f.host.IsRemote {
 		asked, ends, err = f.endsOfOnline(ctx, asked)
 	} else {
 		asked, ends, err = f.endsInTime(ctx, asked)
 	}
-	if err != nil && (ctx.Err() != nil || !isOutage(err)) {
+	if err != nil && (ctx.Err() != nil || !fault.IsOutage(err)) {
 		return err
 	}
 
@@ -84,7 +85,7 @@ func (f *fetcher) fetchEnds(ctx context.Context, step watermark.Step) (err error
 func (f *fetcher) endsOfOnline(ctx context.Context, partitions []*partition) (online []*partition, ends stream.Offsets, err error) {
 	online, err = f.withoutOffline(ctx, partitions)
 	if err == nil && len(online) > 0 {
-		ends, err = f.host.admin.EndOffsets(ctx, namesOf(online)...)
+		ends, err = f.host.Admin.EndOffsets(ctx, namesOf(online)...)
 	}
 	return online, ends, err
 }
@@ -97,11 +98,11 @@ const slowEnds = 10 * time.Second
 func (f *fetcher) endsInTime(ctx context.Context, partitions []*partition) ([]*partition, stream.Offsets, error) {
 	first, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
-	ends, err := f.host.admin.EndOffsets(first, namesOf(partitions)...)
+	ends, err := f.host.Admin.EndOffsets(first, namesOf(partitions)...)
 	if err == nil || first.Err() == nil {
 		return partitions, ends, err
 	}
-	if cluster, ok := f.host.admin.(internals.Cluster); !ok || !cluster.IsLinkSlow() {
+	if cluster, ok := f.host.Admin.(internals.Cluster); !ok || !cluster.IsLinkSlow() {
 		return partitions, nil, stream.ErrTimeout
 	}
 
@@ -114,14 +115,9 @@ func (f *fetcher) endsInTime(ctx context.Context, partitions []*partition) ([]*p
 	return online, ends, err
 }
 
-// isOutage reports whether an error of a partition passes by itself or after a repair, with the same records at the same offsets.
-func isOutage(err error) bool {
-	return (stream.IsRetriable(err) && !errors.Is(err, stream.ErrUnknownTopic)) || errors.Is(err, stream.ErrCorrupt)
-}
-
 // withoutOffline fails the partitions that are offline, and returns the others.
 func (f *fetcher) withoutOffline(ctx context.Context, partitions []*partition) ([]*partition, error) {
-	all, err := f.host.admin.Health(ctx, namesOf(partitions)...)
+	all, err := f.host.Admin.Health(ctx, namesOf(partitions)...)
 	if err != nil {
 		return partitions, err
 	}
@@ -204,11 +200,11 @@ func (f *fetcher) noteHolding() {
 		holding = append(holding, p.tp)
 		if !p.isReported && time.Since(since) >= poll.HoldWarning {
 			p.isReported = true
-			f.host.logger.Warn("a partition holds the processor's clock", "partition", p.tp, "offset", p.fetched, "reason", reason)
+			f.host.Logger.Warn("a partition holds the processor's clock", "partition", p.tp, "offset", p.fetched, "reason", reason)
 		}
 	}
 	if !slices.Equal(holding, f.holding) {
 		f.holding = holding
-		f.host.monitor.SetHeldInputs(holding)
+		f.host.Monitor.SetHeldInputs(holding)
 	}
 }

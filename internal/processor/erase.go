@@ -37,16 +37,16 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 	for _, p := range own {
 		var err error
 		if erasures[p], err = p.eraseInState(ctx, keys); err == nil {
-			ends[p], err = p.host.source.End(ctx)
+			ends[p], err = p.host.Source.End(ctx)
 		}
 		if err != nil {
-			return p.host.about(err)
+			return p.host.About(err)
 		}
 	}
 
 	cause := "the cluster removes them when it next compacts the topic, for which MaxCompactionLag sets a deadline"
-	if engine := internals.EngineOf(h.client); engine != nil {
-		if _, err := engine.Compact(ctx, h.config.StateTopic()); err != nil {
+	if engine := internals.EngineOf(h.Client); engine != nil {
+		if _, err := engine.Compact(ctx, h.Config.StateTopic()); err != nil {
 			return err
 		}
 		cause = "min.compaction.lag.ms keeps them for now, or a call has written them meanwhile"
@@ -55,17 +55,17 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		isPurged := func(s *status.Status) bool {
 			return (s.State != nil && s.Purged >= erasure) || (s.IsElsewhere() && !s.HasFiles)
 		}
-		if err := p.host.monitor.Await(ctx, isPurged); err != nil {
+		if err := p.host.Monitor.Await(ctx, isPurged); err != nil {
 			return err
 		}
 	}
 	for _, p := range others {
 		var err error
-		if ends[p], err = p.host.source.End(ctx); err == nil {
+		if ends[p], err = p.host.Source.End(ctx); err == nil {
 			err = p.checkErased(ctx, keys)
 		}
 		if err != nil {
-			return p.host.about(err)
+			return p.host.About(err)
 		}
 	}
 
@@ -78,7 +78,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 		left += count
 	}
 	if left > 0 {
-		return fmt.Errorf("%w: %d in %s; %s", stream.ErrNotErased, left, h.config.StateTopic(), cause)
+		return fmt.Errorf("%w: %d in %s; %s", stream.ErrNotErased, left, h.Config.StateTopic(), cause)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 // eraseInState returns the erasure's number in the checkpoints.
 func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, error) {
 	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
-		p.host.logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
+		p.host.Logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
 	}
 	for {
 		if erasure, err := p.commitErasure(ctx, keys); !errors.Is(err, errKeptBehind) {
@@ -98,16 +98,16 @@ func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, err
 // checkErased returns NotOwner if the shard of another instance has not erased these keys, or has one of them again. Its
 // caches can have old values of a key that the log no longer has.
 func (p *Processor) checkErased(ctx context.Context, keys []string) error {
-	last, err := p.host.source.Last(ctx)
+	last, err := p.host.Source.Last(ctx)
 	if err != nil {
 		return err
 	}
 	if !slices.Contains(last.Checkpoint.Erased, form.ErasureTag(keys)) {
-		return p.host.notOwner()
+		return p.host.NotOwner()
 	}
 	isErased := matcherOf(keys)
 	live := map[string]bool{}
-	err = p.host.source.ReadAll(ctx, func(records []stream.Record) error {
+	err = p.host.Source.ReadAll(ctx, func(records []stream.Record) error {
 		for _, r := range records {
 			if r.Value == nil {
 				delete(live, string(r.Key))
@@ -118,7 +118,7 @@ func (p *Processor) checkErased(ctx context.Context, keys []string) error {
 		return nil
 	})
 	if err == nil && len(live) > 0 {
-		return p.host.notOwner()
+		return p.host.NotOwner()
 	}
 	return err
 }
@@ -128,12 +128,12 @@ var errKeptBehind = errors.New("the keys were not erased from a cache that is ke
 // commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
 // errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.
 func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
-	kept := p.host.monitor.Read().Kept
+	kept := p.host.Monitor.Read().Kept
 	if kept == nil {
 		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
 	}
 	taken := kept.Taken()
-	erasedAt := p.host.source.Wall()
+	erasedAt := p.host.Source.Wall()
 	hasKept := kept.Path() != ""
 	if hasKept {
 		err := p.erasing.LockWithin(ctx)
@@ -159,7 +159,7 @@ func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure i
 			if done == len(left) {
 				c.erasedAt = next
 			}
-			if done == len(left) && p.host.shard.IsOfMany() && c.Reading.Err() == nil {
+			if done == len(left) && p.host.Shard.IsOfMany() && c.Reading.Err() == nil {
 				c.term.checkpoint.TagErasure(form.ErasureTag(keys))
 			}
 			erasure = c.term.checkpoint.Erasures + 1
@@ -188,16 +188,16 @@ func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cac
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.
 func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (count int64, _ error) {
 	isErased := matcherOf(keys)
-	consumer, err := p.host.source.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: poll.LongestWait})
+	consumer, err := p.host.Source.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: poll.LongestWait})
 	if err != nil {
 		return 0, err
 	}
 	defer poll.Close(consumer)
-	if err := consumer.Assign(p.host.source.Partition()); err != nil {
+	if err := consumer.Assign(p.host.Source.Partition()); err != nil {
 		return 0, err
 	}
 
-	read := internals.CatchUp{Admin: p.host.admin, Consumer: consumer, IsTailing: true}
+	read := internals.CatchUp{Admin: p.host.Admin, Consumer: consumer, IsTailing: true}
 	read.Visit = func(records []stream.Record) error {
 		for _, r := range records {
 			if r.Value != nil && r.Offset < end && isErased(r.Key) {
@@ -206,7 +206,7 @@ func (p *Processor) countValues(ctx context.Context, keys []string, end int64) (
 		}
 		return nil
 	}
-	err = read.To(ctx, stream.Offsets{p.host.source.Partition(): {Offset: end}})
+	err = read.To(ctx, stream.Offsets{p.host.Source.Partition(): {Offset: end}})
 	return count, err
 }
 

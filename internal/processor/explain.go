@@ -13,12 +13,12 @@ import (
 
 // Explain implements client.Processor.
 func (p *Processor) Explain(tp stream.TopicPartition) string {
-	s := p.host.monitor.Read()
+	s := p.host.Monitor.Read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
 	name := "the processor"
-	if p.host.shard.IsOfMany() {
-		name = fmt.Sprint("shard ", p.host.shard.Index)
+	if p.host.Shard.IsOfMany() {
+		name = fmt.Sprint("shard ", p.host.Shard.Index)
 	}
 	subject := name
 	if !s.IsOwner {
@@ -32,7 +32,7 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	case s.IsLoading() && s.IsOwner:
 		add("%s is loading its state or its lookups", name)
 	}
-	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall()); err != nil {
+	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.Wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.Stuck; st.Name != "" {

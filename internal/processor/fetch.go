@@ -51,14 +51,14 @@ func newFetcher(ctx context.Context, t *term) (*fetcher, error) {
 
 	// A partition that fails can lose records that are not synced, and then give their offsets to others. A cluster refuses this
 	// setting, and shows only replicated records anyway.
-	config := t.host.source.PollConfig()
+	config := t.host.Source.PollConfig()
 	f.pollBytes = config.MaxBytes
 	config.Visibility = stream.Durable
 	ctx = t.reader.Mark(ctx)
-	consumer, err := t.host.client.NewConsumer(ctx, config)
+	consumer, err := t.host.Client.NewConsumer(ctx, config)
 	if errors.Is(err, stream.ErrUnsupported) {
 		config.Visibility = stream.Published
-		consumer, err = t.host.client.NewConsumer(ctx, config)
+		consumer, err = t.host.Client.NewConsumer(ctx, config)
 	}
 	if err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (f *fetcher) close() {
 	if f.consumer != nil {
 		poll.Close(f.consumer)
 	}
-	f.host.monitor.SetHeldInputs(nil)
+	f.host.Monitor.SetHeldInputs(nil)
 }
 
 // fetch does one thing towards a step of FetchEnds or Wait: it fetches ends, or polls, or waits.
@@ -122,13 +122,13 @@ func (f *fetcher) fetch(ctx context.Context, step watermark.Step) (err error) {
 	}
 	mayCall := count > 0 || (hasReached && step.Ends.Wall != form.None)
 	if mayCall && !sabotage.On(sabotage.LookupNotAwaited) {
-		return f.host.whole.monitor.AwaitLookups(ctx)
+		return f.host.Shared.Monitor.AwaitLookups(ctx)
 	}
 	return nil
 }
 
 func (f *fetcher) until(wall int64) time.Duration {
-	left := min(wall, form.Farthest) - f.host.wall()
+	left := min(wall, form.Farthest) - f.host.Wall()
 	return time.Duration(min(max(left, 1), poll.LongestWait.Milliseconds())) * time.Millisecond
 }
 
@@ -157,7 +157,7 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 	if !f.wasFull && f.inputs.earliest() == nil { // behind a backlog, larger transactions are cheaper
 		f.term.requestCommit()
 	}
-	limit := min(inputPoll, f.host.source.Budget.Share(sharedPoll))
+	limit := min(inputPoll, f.host.Source.Budget.Share(sharedPoll))
 	isTight := f.inputs.bytes > f.maxBytes()
 	if isTight {
 		limit = min(max(f.share()/f.recordSize, 1), limit)
@@ -175,7 +175,7 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 		return 0, nil
 	}
 
-	if isTight && f.host.isRemote { // each record would keep a whole response in memory
+	if isTight && f.host.IsRemote { // each record would keep a whole response in memory
 		for i := range polled {
 			cloneContent(&polled[i])
 		}
@@ -193,7 +193,7 @@ func (f *fetcher) pollOnce(ctx context.Context, wait time.Duration) (int, error)
 }
 
 // maxBytes is the shard's part of inputBytes.
-func (f *fetcher) maxBytes() int { return f.host.source.Budget.Share(inputBytes) }
+func (f *fetcher) maxBytes() int { return f.host.Source.Budget.Share(inputBytes) }
 
 // share is a partition's part of maxBytes.
 func (f *fetcher) share() int { return f.maxBytes() / len(f.inputs.partitions) }
@@ -201,7 +201,7 @@ func (f *fetcher) share() int { return f.maxBytes() / len(f.inputs.partitions) }
 // add lets the records of a poll wait in their partitions.
 func (f *fetcher) add(polled []stream.Record) error {
 	f.inputs.merge.Round++
-	wall := f.host.wall()
+	wall := f.host.Wall()
 	records := make([]record, len(polled))
 	var p *partition
 	for i := range polled {
@@ -230,12 +230,12 @@ func (f *fetcher) handlePollError(ctx context.Context, err error) error {
 	switch {
 	case isOfPartition && errors.Is(err, stream.ErrOffsetOutOfRange):
 		return f.host.errOutOfRange(ctx, failed.TopicPartition, f.inputs.byName[failed.TopicPartition].position.Offset)
-	case ctx.Err() != nil || !isOutage(err):
+	case ctx.Err() != nil || !fault.IsOutage(err):
 		return err
 	case isOfPartition:
 		f.inputs.byName[failed.TopicPartition].fail(failed.Err)
 	default:
-		f.host.logger.Warn("processor cannot read its input for now", "error", err)
+		f.host.Logger.Warn("processor cannot read its input for now", "error", err)
 		f.term.restartIdle()
 		chans.Sleep(ctx, poll.LongestCheck)
 	}

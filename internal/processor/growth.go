@@ -40,8 +40,8 @@ func (in *inputs) findBacklog(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
-	ends, _ := in.host.admin.EndOffsets(ctx, namesOf(in.partitions)...)
-	wall := in.host.wall()
+	ends, _ := in.host.Admin.EndOffsets(ctx, namesOf(in.partitions)...)
+	wall := in.host.Wall()
 	for _, p := range in.partitions {
 		p.growth.first = sighting{ends[p.tp].Offset, wall}
 	}
@@ -49,7 +49,7 @@ func (in *inputs) findBacklog(ctx context.Context) {
 
 // noteEnd notes an end that has just been fetched.
 func (in *inputs) noteEnd(p *partition, end int64) {
-	wall := in.host.wall()
+	wall := in.host.Wall()
 	if end > max(p.growth.first.end, p.growth.newer.end, p.fetched) {
 		p.merged.Topic.WrittenAt = wall
 	}

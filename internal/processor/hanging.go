@@ -23,20 +23,20 @@ import (
 
 // takeOver creates the owner's producer, which fences the last owner.
 func (o *owner) takeOver(ctx context.Context) (stream.Producer, error) {
-	if !o.host.isEmbedded {
-		if _, err := o.host.source.End(ctx); err != nil && !errors.Is(err, stream.ErrUnknownTopic) { // the load explains that error
+	if !o.host.IsEmbedded {
+		if _, err := o.host.Source.End(ctx); err != nil && !errors.Is(err, stream.ErrUnknownTopic) { // the load explains that error
 			return nil, err
 		}
 	}
-	return o.host.client.NewProducer(o.termsAtBounds().Mark(ctx), o.transactionalConfig())
+	return o.host.Client.NewProducer(o.termsAtBounds().Mark(ctx), o.transactionalConfig())
 }
 
 // loadPastHangingTxns ends the hanging transactions of earlier terms, and loads the state.
 func (o *owner) loadPastHangingTxns(ctx context.Context) error {
-	if o.host.isEmbedded {
+	if o.host.IsEmbedded {
 		return o.follower.Load(ctx)
 	}
-	plan := client.TxnPlan{Partitions: []stream.TopicPartition{o.host.source.Partition()}, Group: o.host.config.Name}
+	plan := client.TxnPlan{Partitions: []stream.TopicPartition{o.host.Source.Partition()}, Group: o.host.Config.Name}
 	empty, err := o.producer.Begin(plan.Mark(ctx))
 	if err != nil {
 		return err
@@ -58,10 +58,10 @@ const abandonedInterval = 10 * time.Second
 
 // abortAbandonedTxns frees a long load from the transactions that the producer cannot end, because its id has expired since then.
 func (o *owner) abortAbandonedTxns(ctx context.Context) {
-	for o.host.isRemote && chans.Sleep(ctx, abandonedInterval) {
-		err := internals.ClusterOf(o.host.client).AbortAbandonedTxns(ctx, o.host.source.Partition())
+	for o.host.IsRemote && chans.Sleep(ctx, abandonedInterval) {
+		err := internals.ClusterOf(o.host.Client).AbortAbandonedTxns(ctx, o.host.Source.Partition())
 		if err != nil && ctx.Err() == nil {
-			o.host.logger.Warn("processor cannot rule out a hanging transaction in its state topic", "error", err)
+			o.host.Logger.Warn("processor cannot rule out a hanging transaction in its state topic", "error", err)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func (o *owner) abortAbandonedTxns(ctx context.Context) {
 // planOf says where the producer ends its hanging transactions before a batch. A term's first batch also covers the earlier outputs.
 func (c *committer) planOf(b *batch) client.TxnPlan {
 	plan := client.TxnPlan{
-		Partitions:  []stream.TopicPartition{c.host.source.Partition()},
+		Partitions:  []stream.TopicPartition{c.host.Source.Partition()},
 		Topics:      b.outputTopics,
 		Unconfirmed: &client.Unconfirmed{Starts: c.store.Mark().Checkpoint.Unconfirmed.ByPartition()},
 	}

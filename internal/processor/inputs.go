@@ -74,15 +74,15 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 		in.foreign.Topic = new(watermark.Topic)
 		merged = append(merged, &in.foreign)
 	}
-	in.merge = watermark.NewMerge(clock, merged, h.wall())
-	in.merge.IsStrict = h.config.Strict
-	in.merge.NoImportWait = h.config.NoImportWait
+	in.merge = watermark.NewMerge(clock, merged, h.Wall())
+	in.merge.IsStrict = h.Config.Strict
+	in.merge.NoImportWait = h.Config.NoImportWait
 	return in
 }
 
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
-	r.merged.IsTimeless = r.Value == nil && in.host.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	r.merged.IsTimeless = r.Value == nil && in.host.Config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
 	if r.merged.IsTimeless && r.checkPlace(in.host) != nil { // decode finds the flaw, and skips timeless records
 		r.merged.IsTimeless = false
 	}

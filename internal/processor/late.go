@@ -12,10 +12,10 @@ const lateReason = "it is late for "
 
 // copyLate adds the copy of a late record to its call.
 func (l *loop) copyLate(c *Call, s subject, omitsContent bool) {
-	topic, cause := l.host.config.lateTopic(), explainClock(&l.term.clock.Clock)
+	topic, cause := l.host.Config.LateTopic(), explainClock(&l.term.clock.Clock)
 	c.addCopy(topic, s, lateReason+c.LateFor+": "+cause, omitsContent)
 	l.term.open.late++
-	l.host.logger.Warn("a record is late", "record", s.String(), "for", c.LateFor, "topic", topic, "cause", cause)
+	l.host.Logger.Warn("a record is late", "record", s.String(), "for", c.LateFor, "topic", topic, "cause", cause)
 }
 
 // noteMover notes why a clock has just moved. head is the earliest record, or nil.

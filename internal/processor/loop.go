@@ -48,7 +48,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 		return err
 	}
 	defer l.fetcher.close()
-	defer l.host.monitor.EndLoop()
+	defer l.host.Monitor.EndLoop()
 
 	t.mu.Lock()
 	if needsCheckpoint || len(t.inputs.moved) > 0 {
@@ -57,7 +57,7 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 	t.mu.Unlock()
 
 	l.awaitWallClock(ctx)
-	calling := l.host.markAsCall(ctx)
+	calling := l.host.MarkAsCall(ctx)
 	for ctx.Err() == nil {
 		if pause := l.failures.pause(); pause > 0 {
 			t.requestCommit()
@@ -121,7 +121,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 		t.clock.LastTimer = 0
 	}
 
-	began := l.host.wall()
+	began := l.host.Wall()
 	if l.mustAwait(began) {
 		return nil, errWallWentBack
 	}
@@ -200,7 +200,7 @@ func (l *loop) showAwaited(indexes []int) {
 	for _, index := range indexes {
 		tps = append(tps, l.term.inputs.partitions[index].tp)
 	}
-	l.host.monitor.SetAwaited(tps)
+	l.host.Monitor.SetAwaited(tps)
 }
 
 // findDue returns the first due key, and what the merge needs to know of it.
@@ -220,7 +220,7 @@ func (l *loop) handleEarliest(ctx context.Context, now, wall int64) error {
 	t := l.term
 	r := t.inputs.earliest()
 	if r.flaw != nil && l.mayPass(r, wall) {
-		l.wall = l.host.wall()
+		l.wall = l.host.Wall()
 		return nil
 	}
 	dead := t.open.dead
@@ -244,7 +244,7 @@ func (l *loop) fire(ctx context.Context, dueKey tables.DueKey, now int64) error 
 		return err
 	}
 	if entry == nil {
-		l.wall = l.host.wall()
+		l.wall = l.host.Wall()
 		t.open.calls++
 		t.noteWork()
 		return nil
@@ -272,16 +272,16 @@ func (l *loop) planWake(need *watermark.Step) error {
 	case l.merge.IsDraining():
 		now = form.Never - 1
 	case t.inputs.earliest() == nil:
-		now = t.clock.Unheld(l.host.wall())
+		now = t.clock.Unheld(l.host.Wall())
 	}
 	names, next, err := t.state.FindUnhandled(now, func(name string) {
 		if t.clock.Role != watermark.Passive { // a script that followed this advice would move the clock
-			l.host.logger.Warn("windows or timers are due, but have no handler and are kept; call Handle for them before Run", "due", name)
+			l.host.Logger.Warn("windows or timers are due, but have no handler and are kept; call Handle for them before Run", "due", name)
 		}
 	})
 	if !slices.Equal(names, l.unhandled) {
 		l.unhandled = names
-		l.host.monitor.SetUnhandled(names)
+		l.host.Monitor.SetUnhandled(names)
 	}
 	if need != nil && t.inputs.earliest() == nil { // the clock does not advance by itself while a record waits
 		need.WakeAt = min(need.WakeAt, t.clock.WallWhen(next))

@@ -47,24 +47,24 @@ type member struct {
 func newMember(family *Shards, p *program) *member {
 	h := family.whole.host
 	m := &member{family: family, host: h, program: p, topics: h.groupTopics(p)}
-	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.config.Address)}
+	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.Config.Address)}
 	m.mu.partitions = map[stream.TopicPartition]bool{}
 	return m
 }
 
 // run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
 func (m *member) run(outer context.Context) error {
-	if err := m.host.prepareTopics(outer, m.program); err != nil {
+	if err := m.host.PrepareTopics(outer, m.program.outline()); err != nil {
 		return err
 	}
-	consumer, err := m.host.client.NewConsumer(outer, m.host.groupConfig(m.program, m, m))
+	consumer, err := m.host.Client.NewConsumer(outer, m.host.groupConfig(m.program, m, m))
 	if err != nil {
 		return m.host.explainGroup(err)
 	}
 	defer poll.Close(consumer)
 	m.change(func() { m.mu.consumer = consumer })
-	m.host.monitor.SetMember(consumer)
-	defer m.host.monitor.SetMember(nil)
+	m.host.Monitor.SetMember(consumer)
+	defer m.host.Monitor.SetMember(nil)
 
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -84,7 +84,7 @@ func (m *member) run(outer context.Context) error {
 // reportWarmth asks for a rebalance whenever the warm shards are not those of the last report, until ctx ends.
 func (m *member) reportWarmth(ctx context.Context) {
 	var deadline time.Time // zero: there is nothing to report
-	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.host.monitor.WarmthChanged()); {
+	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.host.Monitor.WarmthChanged()); {
 		m.mu.Lock()
 		report, isLoading := m.survey()
 		isNew := !slices.Equal(report.Warm, m.mu.reported)
@@ -109,7 +109,7 @@ func (m *member) survey() (r spread.Report, isLoading bool) {
 	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0, HasHandlers: m.program.hasHandlers()}
 	m.mu.plan.Repeat(&r)
 	for i, p := range m.family.shards {
-		s := p.host.monitor.Read()
+		s := p.host.Monitor.Read()
 		isWanted := s.Role != nil && !s.IsElsewhere()
 		if s.HasFiles {
 			r.Cached = append(r.Cached, i)
@@ -135,7 +135,7 @@ func (m *member) change(fn func()) {
 			copies++
 		}
 	}
-	m.family.budget.Divide(copies)
+	m.family.shards[0].host.Source.Budget.Divide(copies)
 
 	for i, crew := range plan.Shards {
 		d := status.None
@@ -144,7 +144,7 @@ func (m *member) change(fn func()) {
 		} else if crew.Has(own) {
 			d = status.Follow
 		}
-		m.family.shards[i].host.monitor.Assign(status.Assignment{
+		m.family.shards[i].host.Monitor.Assign(status.Assignment{
 			Duty: d, Owner: string(plan.Instances[crew.Owner].Address),
 			IsStandby: crew.Owner != own, IsMoving: crew.Owner != crew.Target && crew.Target == own,
 			Consumer: m.mu.consumer, Resign: func() { m.resign(i) },
@@ -176,13 +176,13 @@ func (m *member) askForRebalance() {
 }
 
 func (m *member) Assigned(tps []stream.TopicPartition) {
-	if member := m.host.monitor.Read().Member; member != nil {
+	if member := m.host.Monitor.Read().Member; member != nil {
 		member.Pause(tps...)
 	}
 	m.change(func() {
 		for _, tp := range tps {
 			m.mu.partitions[tp] = true
-			if s := m.family.ofPartition(tp.Partition).host.monitor.Read(); s.IsOwner {
+			if s := m.family.ofPartition(tp.Partition).host.Monitor.Read(); s.IsOwner {
 				chans.Signal(s.Role.Membership.Assigned)
 			}
 		}
@@ -211,10 +211,10 @@ func (m *member) awaitLastCommits(shards []*Processor, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	for _, p := range shards {
-		if p.host.monitor.Await(ctx, func(s *status.Status) bool { return s.IsOwner || !s.IsWriting }) == nil {
+		if p.host.Monitor.Await(ctx, func(s *status.Status) bool { return s.IsOwner || !s.IsWriting }) == nil {
 			continue
 		}
-		p.host.logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
-		p.host.monitor.FallBehindIfWriting()
+		p.host.Logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
+		p.host.Monitor.FallBehindIfWriting()
 	}
 }

@@ -15,12 +15,12 @@ import (
 
 // This file implements client.Processor, for the client's metrics and for the test kit.
 
-func (p *Processor) IsOwner() bool { return p.host.monitor.Read().IsOwner }
+func (p *Processor) IsOwner() bool { return p.host.Monitor.Read().IsOwner }
 
-func (p *Processor) HasEnded() bool { return p.host.monitor.Read().Ended != nil }
+func (p *Processor) HasEnded() bool { return p.host.Monitor.Read().Ended != nil }
 
 func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	s := p.host.monitor.Read()
+	s := p.host.Monitor.Read()
 	m := p.metricsOf(&s)
 	if s.State != nil && !m.IsReader {
 		tps := p.host.inputPartitions(&s)
@@ -32,12 +32,12 @@ func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
 // metricsOf returns all but the Lag, which needs a request.
 func (p *Processor) metricsOf(s *status.Status) stream.ProcessorMetrics {
 	m := stream.ProcessorMetrics{
-		IsOwner: s.IsOwner, IsReader: p.host.config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.IsLoading(), Lag: -1,
+		IsOwner: s.IsOwner, IsReader: p.host.Config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.IsLoading(), Lag: -1,
 		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.IsDrained(),
 		Stuck: s.Stuck.Name, StuckSince: s.Stuck.Since, StuckErr: s.Stuck.Cause,
 		StuckIn: s.Stuck.Record.In, StuckOffset: s.Stuck.Record.Offset,
 		Holding: slices.Concat(s.HeldInputs, s.HeldLookups), Unhandled: slices.Clone(s.Unhandled),
-		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.wall())),
+		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.Wall())),
 	}
 	for _, tp := range s.Awaited {
 		if !slices.Contains(s.HeldInputs, tp) {
@@ -46,7 +46,7 @@ func (p *Processor) metricsOf(s *status.Status) stream.ProcessorMetrics {
 		}
 	}
 	if !m.IsLoading && !m.IsReader {
-		m.Inputs = inputMetrics(s, p.host.shard)
+		m.Inputs = inputMetrics(s, p.host.Shard)
 	}
 	if s.State == nil {
 		m.LoadLeft += s.StateLeft
@@ -91,7 +91,7 @@ func inputMetrics(s *status.Status, shard form.Shard) map[string]stream.InputMet
 // inputPartitions returns the host's partitions of the inputs that a status knows.
 func (h *host) inputPartitions(s *status.Status) (tps []stream.TopicPartition) {
 	for _, topic := range s.Inputs {
-		tps = append(tps, h.shard.Partitions(topic.Name, topic.Partitions)...)
+		tps = append(tps, h.Shard.Partitions(topic.Name, topic.Partitions)...)
 	}
 	return tps
 }
@@ -101,7 +101,7 @@ func (h *host) endsOf(ctx context.Context, tps []stream.TopicPartition) stream.O
 	if len(tps) == 0 {
 		return nil
 	}
-	ends, err := h.admin.EndOffsets(ctx, tps...)
+	ends, err := h.Admin.EndOffsets(ctx, tps...)
 	if err != nil {
 		return nil
 	}
@@ -121,13 +121,13 @@ func lagOf(tps []stream.TopicPartition, position positions, ends stream.Offsets)
 }
 
 func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
-	s := p.host.monitor.Read()
+	s := p.host.Monitor.Read()
 	switch {
 	case s.Ended != nil:
 		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.Ended)
 	case s.Stuck.Name != "":
 		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.Stuck.Name, s.Stuck.Cause)
-	case s.IsLoading() || (s.Term == nil && !s.IsStandby && !p.host.config.ReadOnly):
+	case s.IsLoading() || (s.Term == nil && !s.IsStandby && !p.host.Config.ReadOnly):
 		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v",
 			cmp.Or(s.GroupFailure, s.Failure, s.LookupsFailure))
 	case s.Term != nil:
@@ -136,8 +136,8 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 		}
 	}
 	var settled client.Settlement
-	err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
-		settled = client.Settlement{Checkpoints: map[int]int64{p.host.shard.Index: s.Checkpoint.Number}, Fired: s.Fired}
+	err := p.host.Monitor.Await(ctx, func(s *status.Status) bool {
+		settled = client.Settlement{Checkpoints: map[int]int64{p.host.Shard.Index: s.Checkpoint.Number}, Fired: s.Fired}
 		return s.Checkpoint.Number >= s.Committed
 	})
 	if err != nil {
@@ -153,7 +153,7 @@ func (t *term) Settle(ctx context.Context) error {
 	if err := t.mu.LockWithin(ctx); err != nil {
 		return err
 	}
-	reach := t.inputs.merge.SettlesAt(t.host.wall())
+	reach := t.inputs.merge.SettlesAt(t.host.Wall())
 	_, first, err := t.state.Next(!t.clock.AwaitsFirstRecord())
 	isUnannounced := t.checkpoint.Number == 0 || (len(t.inputs.moved) > 0 && !t.open.hasWork)
 	b := t.newestBatch()

@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
@@ -48,7 +49,7 @@ func (o *owner) runTerms(ctx context.Context) (err error) {
 		return err
 	}
 	defer poll.Close(o.producer)
-	o.host.logger.Info("this instance is the processor's owner")
+	o.host.Logger.Info("this instance is the processor's owner")
 
 	defer o.failures.clear()
 	for ctx.Err() == nil {
@@ -64,7 +65,7 @@ func (o *owner) runTerms(ctx context.Context) (err error) {
 }
 
 // confirmRefusal reloads the state after a fault.ErrPosition, and returns that error only if this instance had the latest state.
-// Otherwise it returns errNotOwner: an instance that was replaced without noticing has compared an old state with the next
+// Otherwise it returns fault.ErrNotOwner: an instance that was replaced without noticing has compared an old state with the next
 // owner's offsets, or has looked for input that the next owner has finished.
 func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 	known := o.store.Mark().Checkpoint.ID
@@ -72,30 +73,30 @@ func (o *owner) confirmRefusal(ctx context.Context, refusal error) error {
 		return err
 	}
 	if o.store.Mark().Checkpoint.ID != known {
-		return errNotOwner
+		return fault.ErrNotOwner
 	}
 	return refusal
 }
 
 func (o *owner) transactionalConfig() stream.ProducerConfig {
-	config := o.host.config.Producer
-	config.TransactionalID = o.host.source.TransactionalID()
-	config.Partitioner = o.host.partitioner(o.program, false)
+	config := o.host.Config.Producer
+	config.TransactionalID = o.host.Source.TransactionalID()
+	config.Partitioner = o.host.OwnerPartitioner(o.program.outline())
 	if sabotage.On(sabotage.OwnerNotFenced) {
-		config.TransactionalID += o.host.config.Address
+		config.TransactionalID += o.host.Config.Address
 	}
 	config.Acks = stream.AcksDefault // the commit makes all records durable
 	config.Interceptors = slices.Clone(config.Interceptors)
 	for i, interceptor := range config.Interceptors {
-		config.Interceptors[i] = outputInterceptor{interceptor, o.host.config.StateTopic()}
+		config.Interceptors[i] = outputInterceptor{interceptor, o.host.Config.StateTopic()}
 	}
 	return config
 }
 
 // termsAtBounds exempts the topics in which the processor would wait for itself, and those for the records that it cannot handle.
 func (o *owner) termsAtBounds() bound.Terms {
-	config := &o.host.config
-	own := slices.AppendSeq([]string{config.StateTopic(), config.deadTopic(), config.lateTopic()}, maps.Keys(o.program.inputs))
+	config := &o.host.Config
+	own := slices.AppendSeq([]string{config.StateTopic(), config.DeadTopic(), config.LateTopic()}, maps.Keys(o.program.inputs))
 	return bound.Terms{OwnTopics: own, Patience: bound.LoopPatience}
 }
 
@@ -130,7 +131,7 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	case b == nil:
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
-		return fmt.Errorf("%w: %w", errNotOwner, b.err)
+		return fmt.Errorf("%w: %w", fault.ErrNotOwner, b.err)
 	case b.hasLostProducer:
 		return b.err
 	case b.isRefused && b.calls > 1:
@@ -138,7 +139,7 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	case b.isRefused && b.subject != nil:
 		o.failures.noteRefusal(b)
 	case b.isRefused && b.hasUpdates:
-		o.host.logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
+		o.host.Logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
 	case fault.IsPermanent(b.err):
 		return b.err
 	case errors.Is(b.err, stream.ErrDiskFull):
@@ -151,13 +152,13 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 }
 
 func (o *owner) noteFailedCommit(err error) {
-	if time.Since(o.resumeAt) > failureMemory {
+	if time.Since(o.resumeAt) > instance.FailureMemory {
 		o.failedCommits = 0
 	}
 	o.failedCommits++
 	o.resumeAt = time.Now().Add(commitBackoff.After(o.failedCommits))
 	o.needsCheckpoint = true
 	o.watching = 0 // producers may have had the same failure
-	o.host.logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
-	o.host.monitor.SetFailure(err)
+	o.host.Logger.Warn("a commit of the processor has failed, so its calls run again", "error", err)
+	o.host.Monitor.SetFailure(err)
 }

@@ -25,12 +25,12 @@ type passive struct {
 // checkInputs does for a passive owner what fetching the ends does for an instance with inputs. It returns how long to wait then.
 func (g *passive) checkInputs(ctx context.Context, t *term) watermark.Step {
 	h := t.host
-	wall := h.wall()
+	wall := h.Wall()
 	if wall < g.retryAt {
 		return watermark.Step{Action: watermark.Wait, WakeAt: g.retryAt}
 	}
 	err := errStrictPassive
-	if !h.config.Strict {
+	if !h.Config.Strict {
 		err = h.checkAllRead(ctx)
 	}
 	if err == nil {
@@ -39,11 +39,11 @@ func (g *passive) checkInputs(ctx context.Context, t *term) watermark.Step {
 		t.waker.Interrupt()
 	} else if ctx.Err() == nil {
 		g.retryAt = wall + passiveInterval.Milliseconds()
-		h.warnOnce("passive", "this instance has no handlers, and deletes no expired keys; if the program has dropped its inputs for "+
+		h.WarnOnce("passive", "this instance has no handlers, and deletes no expired keys; if the program has dropped its inputs for "+
 			"good, set Table.WallClock", "cause", err)
 	}
 	return watermark.Step{Action: watermark.Wait, WakeAt: g.retryAt}
 }
 
 // hidesExpired reports whether an owner's reads must not find the keys that are due by the wall clock. See passive.
-func (h *host) hidesExpired(hasHandlers bool) bool { return !hasHandlers && !h.config.Strict }
+func (h *host) hidesExpired(hasHandlers bool) bool { return !hasHandlers && !h.Config.Strict }

@@ -16,7 +16,7 @@ import (
 
 // findPositions returns the partitions of all inputs, with the offsets at which reading continues.
 func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ error) {
-	topics, err := o.host.describeInputs(ctx, o.program)
+	topics, err := o.host.DescribeInputs(ctx, o.program.outline())
 	if err != nil {
 		return nil, err
 	}
@@ -27,14 +27,14 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 		}
 		partitions = append(partitions, found...)
 	}
-	if o.host.config.Strict && !sabotage.On(sabotage.TiesByTopic) {
+	if o.host.Config.Strict && !sabotage.On(sabotage.TiesByTopic) {
 		slices.SortStableFunc(partitions, func(a, b *partition) int { return a.input.rank - b.input.rank })
 	}
 	return partitions, nil
 }
 
 func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (partitions []*partition, _ error) {
-	tps := o.host.shard.Partitions(topic.Name, topic.Partitions)
+	tps := o.host.Shard.Partitions(topic.Name, topic.Partitions)
 	committed, err := o.membership.Consumer.Committed(ctx, tps...)
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 }
 
 func (o *owner) errNoState(input string) error {
-	config, wayOut := &o.host.config, o.host.source.Advice()
+	config, wayOut := &o.host.Config, o.host.Source.Advice()
 	return fmt.Errorf("%w: group %s has offsets in %s, but %s has no state; if that group is another program's, choose another Name; "+
 		"to get the state back from a cache, %s; to start without it from the oldest records, %s",
 		fault.ErrPosition, config.Name, input, config.StateTopic(), wayOut.FromCache(o.store.Kept.Path()), wayOut.Delete())
@@ -118,10 +118,10 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 
 // oldest returns the offset at which a new input begins.
 func (s *start) oldest(ctx context.Context) (int64, error) {
-	starts, err := s.host.admin.StartOffsets(ctx, s.tp)
+	starts, err := s.host.Admin.StartOffsets(ctx, s.tp)
 	first := starts[s.tp].Offset
 	if first > 0 && err == nil {
-		s.host.logger.Warn("processor starts behind input that has been removed, so its results lack those records",
+		s.host.Logger.Warn("processor starts behind input that has been removed, so its results lack those records",
 			"partition", s.tp, "first_offset", first)
 	}
 	return first, err
@@ -141,7 +141,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return s.adoptCommitted(), nil
 	}
 
-	ends, err := s.host.admin.EndOffsets(ctx, s.tp)
+	ends, err := s.host.Admin.EndOffsets(ctx, s.tp)
 	if err != nil {
 		return 0, err
 	}
@@ -149,7 +149,7 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 		return s.adoptCommitted(), nil
 	}
 	return 0, s.refuse(fmt.Sprintf("was moved back from offset %d to %d, so records would count twice; to continue where the state is, "+
-		"%s; to compute everything again, %s", stored, committed, s.host.source.Advice().Rewrite(), s.host.source.Advice().Recompute()))
+		"%s; to compute everything again, %s", stored, committed, s.host.Source.Advice().Rewrite(), s.host.Source.Advice().Recompute()))
 }
 
 func (s *start) adoptCommitted() int64 {
@@ -157,7 +157,7 @@ func (s *start) adoptCommitted() int64 {
 	if s.stored != nil {
 		from = fmt.Sprint(s.stored.Offset)
 	}
-	s.host.logger.Warn("processor continues at the offset to which its group was moved", "partition", s.tp, "from", from, "to", s.committed.Offset)
+	s.host.Logger.Warn("processor continues at the offset to which its group was moved", "partition", s.tp, "from", from, "to", s.committed.Offset)
 	return s.committed.Offset
 }
 
@@ -168,16 +168,16 @@ func (s *start) refuse(text string) error {
 // resetAdvice says how to move the offset of one partition, since a reset of the others would skip or repeat their records. to is a flag.
 func (h *host) resetAdvice(tp stream.TopicPartition, to string) string {
 	tool := "runnel groups reset DIR"
-	if h.isRemote {
+	if h.IsRemote {
 		tool = "kafka-consumer-groups.sh --bootstrap-server BROKER --reset-offsets"
 	}
 	return fmt.Sprintf("stop all instances and run '%s --group %s --topic %s:%d %s --execute', or do the same with Admin.ResetOffsets",
-		tool, h.config.Name, tp.Topic, tp.Partition, to)
+		tool, h.Config.Name, tp.Topic, tp.Partition, to)
 }
 
 // errOutOfRange explains why a partition does not have the offset at which reading should continue.
 func (h *host) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offset int64) error {
-	starts, err := h.admin.StartOffsets(ctx, tp)
+	starts, err := h.Admin.StartOffsets(ctx, tp)
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (h *host) errOutOfRange(ctx context.Context, tp stream.TopicPartition, offs
 		return fmt.Errorf("%w: offsets %d to %d of %s were removed before they were read; to continue without them, %s",
 			fault.ErrPosition, offset, first-1, tp, h.resetAdvice(tp, "--to-earliest"))
 	}
-	ends, err := h.admin.EndOffsets(ctx, tp)
+	ends, err := h.Admin.EndOffsets(ctx, tp)
 	if err != nil {
 		return err
 	}

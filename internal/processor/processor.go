@@ -9,15 +9,12 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Processor is state.Processor.
 type Processor struct {
-	// Disk, if a test sets it before Run, replaces the file system of Config.Dir.
-	Disk vfs.FS
-
 	host *host
 	// erasing lets one Erase run at a time while a cache is kept aside, which must get the erasures in the order of their commits.
 	erasing chans.Mutex
@@ -29,9 +26,15 @@ type Processor struct {
 	}
 }
 
+// Config has the fields of state.Config, which is valid and has its defaults.
+type Config = instance.Config
+
+// Instance returns what the processor shares with its other shards.
+func (p *Processor) Instance() *instance.Instance { return p.host.Instance }
+
 // New returns a processor that does nothing before Run.
 func New(c stream.Client, config Config) *Processor {
-	return newProcessor(newHost(c, config, newMonitor(config)))
+	return newProcessor(newHost(instance.New(c, config).Shared))
 }
 
 func newProcessor(h *host) *Processor {
@@ -42,31 +45,31 @@ func newProcessor(h *host) *Processor {
 
 // Run is state.Processor.Run.
 func (p *Processor) Run(ctx context.Context) error {
-	if p.host.shard.IsOfMany() {
+	if p.host.Shard.IsOfMany() {
 		return fault.Invalid("a shard does not run by itself; call Run of its Shards")
 	}
-	if p.host.config.ReadOnly {
+	if p.host.Config.ReadOnly {
 		return p.runAs(ctx, p, func(r *run) error { return p.serveReader(ctx, r) })
 	}
-	return p.runAs(ctx, p, func(r *run) error { return r.serve(ctx, p.Disk) })
+	return p.runAs(ctx, p, func(r *run) error { return r.serve(ctx) })
 }
 
 // runAs calls serve, and shows an instance to the client meanwhile. One that has failed stays there.
-func (p *Processor) runAs(ctx context.Context, instance client.Processor, serve func(*run) error) (err error) {
+func (p *Processor) runAs(ctx context.Context, shown client.Processor, serve func(*run) error) (err error) {
 	r, err := p.beginRun()
 	if err != nil {
-		p.host.logger.Error("processor does not run", "error", err) // go p.Run(ctx) drops the error
+		p.host.Logger.Error("processor does not run", "error", err) // go p.Run(ctx) drops the error
 		return err
 	}
-	instances := internals.ProcessorsOf(p.host.client)
-	instances.Add(p.host.config.Name, instance)
+	instances := internals.ProcessorsOf(p.host.Client)
+	instances.Add(p.host.Config.Name, shown)
 
-	err = errExited
+	err = fault.ErrExited
 	defer func() {
 		if ctx.Err() != nil || errors.Is(err, stream.ErrClosed) {
-			instances.Remove(p.host.config.Name, instance)
+			instances.Remove(p.host.Config.Name, shown)
 		} else {
-			p.host.logger.Error("processor has stopped", "error", err)
+			p.host.Logger.Error("processor has stopped", "error", err)
 		}
 		p.endRun(err)
 	}()
@@ -77,15 +80,15 @@ func (p *Processor) beginRun() (*run, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.isRunning {
-		return nil, fault.Invalid("processor %s is running already; each instance needs a call of New", p.host.config.Name)
+		return nil, fault.Invalid("processor %s is running already; each instance needs a call of New", p.host.Config.Name)
 	}
 	if err := errors.Join(p.mu.mistakes...); err != nil {
-		p.host.monitor.RefuseRun(err)
+		p.host.Monitor.RefuseRun(err)
 		return nil, err
 	}
 	p.mu.isRunning = true
 	r := &run{host: p.host, program: p.mu.program.clone(), outputs: expectedOutputs{}}
-	p.host.monitor.BeginRun(r.program.outline())
+	p.host.Monitor.BeginRun(r.program.outline())
 	return r, nil
 }
 
@@ -93,5 +96,5 @@ func (p *Processor) endRun(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.isRunning = false
-	p.host.monitor.EndRun(err)
+	p.host.Monitor.EndRun(err)
 }

@@ -49,8 +49,8 @@ type dueName struct {
 func newProgram(h *host) *program {
 	return &program{
 		schema: tables.Schema{
-			StateTopic: h.config.StateTopic(), Advice: h.source.Advice(), Logger: h.logger, Wall: h.wall, Lookups: map[string]bool{},
-			Audit: &h.whole.audit,
+			StateTopic: h.Config.StateTopic(), Advice: h.Source.Advice(), Logger: h.Logger, Wall: h.Wall, Lookups: map[string]bool{},
+			Audit: h.Audit(),
 		},
 		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}
@@ -71,7 +71,13 @@ func (p *program) readsSameAs(other *program) bool {
 
 // outline returns what the status shows of the program.
 func (p *program) outline() *status.Program {
-	return &status.Program{Inputs: slices.Sorted(maps.Keys(p.inputs)), Schema: &p.schema}
+	outline := &status.Program{Inputs: slices.Sorted(maps.Keys(p.inputs)), Schema: &p.schema}
+	for _, topic := range outline.Inputs {
+		if p.inputs[topic].Misplaced == HandleMisplaced {
+			outline.Unplaced = append(outline.Unplaced, topic)
+		}
+	}
+	return outline
 }
 
 func (p *program) hasLookups() bool  { return len(p.schema.Lookups) > 0 }

@@ -20,7 +20,7 @@ const inputPatience = 10 * time.Second
 
 // explainToReader is withReason for the methods that otherwise return the very error of their context.
 func (p *Processor) explainToReader(ctx context.Context, err error) error {
-	if !p.host.config.ReadOnly {
+	if !p.host.Config.ReadOnly {
 		return err
 	}
 	return p.withReason(ctx, err)
@@ -28,18 +28,18 @@ func (p *Processor) explainToReader(ctx context.Context, err error) error {
 
 // learnInput checks that the processor reads a topic, and shows the topic in the status.
 func (h *host) learnInput(ctx context.Context, topic string) error {
-	s, err := h.monitor.AwaitState(ctx)
+	s, err := h.Monitor.AwaitState(ctx)
 	if err != nil {
 		return err
 	}
-	first := stream.TopicPartition{Topic: topic, Partition: int32(h.shard.Index)}
+	first := stream.TopicPartition{Topic: topic, Partition: int32(h.Shard.Index)}
 	if _, isKnown := s.Position(first); isKnown {
 		return nil
 	}
 
 	limited, cancel := context.WithTimeout(ctx, inputPatience)
 	defer cancel()
-	err = h.monitor.Await(limited, func(s *status.Status) bool {
+	err = h.Monitor.Await(limited, func(s *status.Status) bool {
 		if s.State == nil || s.Program.HasInput(topic) {
 			return true
 		}
@@ -55,26 +55,26 @@ func (h *host) learnInput(ctx context.Context, topic string) error {
 
 	// A topic that is hidden from the reader is shown without partitions. Its positions then count whichever id they have.
 	info := stream.TopicInfo{Name: topic}
-	if infos, err := h.admin.Topics(client.WithOptionalSettings(ctx), topic); err == nil {
+	if infos, err := h.Admin.Topics(client.WithOptionalSettings(ctx), topic); err == nil {
 		info = infos[0]
 	} else if !fault.IsAny(err, kafka.ErrAccessDenied, stream.ErrUnknownTopic) {
 		return err
 	}
-	h.monitor.AddInput(topic, info)
+	h.Monitor.AddInput(topic, info)
 	return nil
 }
 
 // catchUpAsReader waits for what the state topic, the inputs and the lookups have now.
 func (h *host) catchUpAsReader(ctx context.Context) error {
-	if _, err := h.monitor.AwaitState(ctx); err != nil {
+	if _, err := h.Monitor.AwaitState(ctx); err != nil {
 		return err
 	}
-	last, err := h.source.Last(ctx)
+	last, err := h.Source.Last(ctx)
 	if err != nil {
 		return err
 	}
 	var topics []string
-	if err := h.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
+	if err := h.Monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
 		if s.State == nil || s.TopicID != last.TopicID || s.Checkpoint.Number < last.Checkpoint.Number {
 			return false
 		}

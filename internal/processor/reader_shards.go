@@ -18,7 +18,7 @@ import (
 
 // serveReader follows the state until ctx ends or an error is permanent.
 func (p *Processor) serveReader(ctx context.Context, r *run) error {
-	count, _ := p.host.source.CountShards(ctx) // after an error, the first checkpoint tells
+	count, _ := p.host.Source.CountShards(ctx) // after an error, the first checkpoint tells
 	for {
 		err := p.follow(ctx, r, count)
 		other, isOther := errors.AsType[follower.CountError](err)
@@ -34,24 +34,23 @@ func (p *Processor) follow(ctx context.Context, r *run, count int) error {
 	defer p.host.merged.Store(nil)
 	defer next.End()
 	if count == 1 {
-		p.host.monitor.SetRole(next)
-		return r.serve(ctx, p.Disk)
+		p.host.Monitor.SetRole(next)
+		return r.serve(ctx)
 	}
 
-	parts := NewShards(p.host.client, p.host.config, count)
-	parts.whole.Disk = p.Disk
-	parts.isMerged = true
+	parts := newShards(p.host.Client, p.host.Config, count, nil) // it looks for a key in each shard, so it needs no rule
+	parts.whole.host.Disk = p.host.Disk
 	for _, shard := range parts.shards {
 		shard.mu.program = r.program
 	}
 	p.host.merged.Store(parts)
-	p.host.monitor.SetRole(next)
+	p.host.Monitor.SetRole(next)
 
-	instances := internals.ProcessorsOf(p.host.client)
-	instances.Add(p.host.config.Name, parts)
-	defer instances.Remove(p.host.config.Name, parts)
-	instances.Remove(p.host.config.Name, p)
-	defer instances.Add(p.host.config.Name, p)
+	instances := internals.ProcessorsOf(p.host.Client)
+	instances.Add(p.host.Config.Name, parts)
+	defer instances.Remove(p.host.Config.Name, parts)
+	instances.Remove(p.host.Config.Name, p)
+	defer instances.Add(p.host.Config.Name, p)
 	err := parts.serve(ctx, &run{host: parts.whole.host})
 	parts.whole.endRun(err)
 	return err

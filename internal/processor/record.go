@@ -80,7 +80,7 @@ func (r *record) decode(h *host, wall int64) {
 
 // checkWithoutTime returns an error unless the record's Timestamp may stand for its time.
 func (r *record) checkWithoutTime(h *host) error {
-	isStrict := h.config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	isStrict := h.Config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
 	switch {
 	case isStrict && r.partition.input.HasTime:
 		return errors.New("its Input.Time is zero")
@@ -88,7 +88,7 @@ func (r *record) checkWithoutTime(h *host) error {
 		return errors.New("it has no Timestamp, and its input has no Time")
 	case (r.partition.input.HasTime || r.Value == nil) && !r.partition.hasWarned:
 		r.partition.hasWarned = true
-		h.warnOnce("no time in "+r.Topic, "a tombstone or a record with a zero Input.Time moves the clock to its Timestamp, which can "+
+		h.WarnOnce("no time in "+r.Topic, "a tombstone or a record with a zero Input.Time moves the clock to its Timestamp, which can "+
 			"make other records late; set Config.Strict", "record", r.String())
 	}
 	return nil

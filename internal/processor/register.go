@@ -42,8 +42,8 @@ func (p *Processor) checkSource(topic string) error {
 	if err := kafka.CheckTopicName(topic); err != nil {
 		return fault.Invalid("the topic of an input or a lookup: %v", err)
 	}
-	if topic == p.host.config.StateTopic() {
-		return fault.Invalid("processor %s cannot read its own state topic", p.host.config.Name)
+	if topic == p.host.Config.StateTopic() {
+		return fault.Invalid("processor %s cannot read its own state topic", p.host.Config.Name)
 	}
 	return nil
 }
@@ -79,6 +79,6 @@ func (p *Processor) register(add func(*program) error) {
 	isTooLate := p.mu.isRunning
 	p.mu.Unlock()
 	if isTooLate {
-		p.host.logger.Error("Handle or Follow was called while the processor runs, and takes effect only at the next call of Run")
+		p.host.Logger.Error("Handle or Follow was called while the processor runs, and takes effect only at the next call of Run")
 	}
 }

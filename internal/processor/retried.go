@@ -28,7 +28,7 @@ func (c *Call) HeadersForHandler(headers []stream.Header) []stream.Header {
 			message = h.Value
 		case forwardedHeader:
 			source, offset, _ := bytes.Cut(h.Value, []byte(":"))
-			if string(group) == c.term.host.config.Name && !bytes.HasPrefix(message, []byte(lateReason)) {
+			if string(group) == c.term.host.Config.Name && !bytes.HasPrefix(message, []byte(lateReason)) {
 				headers = slices.Clone(headers)
 				headers[i].Value = fmt.Appendf(nil, "%s/%s:%[2]s", source, offset)
 			}

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 )
@@ -19,10 +21,10 @@ type role struct {
 
 // inRole calls fn with the present role, and a context that ends with it. If fn fails and the role has ended, it runs again in the next.
 func (h *host) inRole(outer context.Context, fn func(context.Context, *role) error) error {
-	if !h.shard.IsOfMany() && !h.config.ReadOnly { // it always has a copy
+	if !h.Shard.IsOfMany() && !h.Config.ReadOnly { // it always has a copy
 		return fn(outer, &role{duty: status.Follow})
 	}
-	return h.monitor.InRole(outer, func(ctx context.Context, r *status.Role) error {
+	return h.Monitor.InRole(outer, func(ctx context.Context, r *status.Role) error {
 		parts := h.merged.Load()
 		err := fn(ctx, &role{r.Duty, parts})
 		if _, isSplit := errors.AsType[follower.CountError](err); isSplit && parts != nil {
@@ -34,19 +36,19 @@ func (h *host) inRole(outer context.Context, fn func(context.Context, *role) err
 
 // playRoles does what the membership says for a shard, until outer ends or an error is permanent.
 func (r *run) playRoles(outer context.Context) error {
-	if r.host.config.ReadOnly {
-		r.host.monitor.SetRole(status.NewRole(status.Follow))
+	if r.host.Config.ReadOnly {
+		r.host.Monitor.SetRole(status.NewRole(status.Follow))
 	}
 	for {
 		var next *status.Role
-		if err := r.host.monitor.Await(outer, func(s *status.Status) bool {
+		if err := r.host.Monitor.Await(outer, func(s *status.Status) bool {
 			next = s.Role
 			return next != nil
 		}); err != nil {
 			return err
 		}
 		ctx, stop := poll.EndingWith(outer, next.Context())
-		err := r.retry(ctx, r.host.monitor.SetFailure, func(ctx context.Context) error { return r.play(ctx, next) })
+		err := r.host.Retry(ctx, r.host.Monitor.SetFailure, func(ctx context.Context) error { return r.play(ctx, next) })
 		stop()
 		if outer.Err() != nil || !next.HasEnded() {
 			return err
@@ -58,30 +60,30 @@ func (r *run) play(ctx context.Context, as *status.Role) error {
 	if as.Duty == status.Own {
 		return r.own(ctx, as)
 	}
-	forgiving := time.AfterFunc(failureMemory, r.host.monitor.ForgetFailure)
+	forgiving := time.AfterFunc(instance.FailureMemory, r.host.Monitor.ForgetFailure)
 	defer forgiving.Stop()
 	if as.Duty == status.None {
 		return r.retire(ctx)
 	}
 	err := r.follower.StandBy(ctx)
 	if ctx.Err() == nil { // its copy falls behind
-		r.host.monitor.FallBehind()
+		r.host.Monitor.FallBehind()
 	}
 	return err
 }
 
 // own runs the terms of a shard. Where a processor without shards would leave its election, the shard counts as cold. It thus goes to its
-// standby unless it soon commits again, and stays there for failureMemory.
+// standby unless it soon commits again, and stays there for instance.FailureMemory.
 func (r *run) own(ctx context.Context, as *status.Role) error {
-	r.host.monitor.BeginWriting()
-	defer func() { r.host.monitor.EndWriting(ctx.Err() == nil) }()
+	r.host.Monitor.BeginWriting()
+	defer func() { r.host.Monitor.EndWriting(ctx.Err() == nil) }()
 	if as.HasEnded() { // the membership has not waited, so a new producer would fence the next owner
 		<-ctx.Done()
 		return ctx.Err()
 	}
 	err := r.newOwner(as.Membership).runTerms(ctx)
-	if errors.Is(err, errNotOwner) && chans.Sleep(ctx, retryBackoff.First) { // or the two would keep fencing each other
-		r.host.logger.Info("another instance has written to the shard, so the group is asked for its owner", "cause", err)
+	if errors.Is(err, fault.ErrNotOwner) && chans.Sleep(ctx, instance.RetryBackoff.First) { // or the two would keep fencing each other
+		r.host.Logger.Info("another instance has written to the shard, so the group is asked for its owner", "cause", err)
 		as.Resign()
 		<-ctx.Done()
 	}
@@ -98,7 +100,7 @@ func (r *run) retire(ctx context.Context) error {
 	if !isRetired {
 		return r.follower.StandBy(ctx)
 	}
-	r.host.monitor.Retire()
+	r.host.Monitor.Retire()
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -3,18 +3,11 @@ package processor
 import (
 	"cmp"
 	"context"
-	"errors"
-	"maps"
-	"slices"
 	"sync"
-	"time"
 
-	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
-	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // run is one call of Run. Only that goroutine, or the committer in its place, uses it.
@@ -28,13 +21,13 @@ type run struct {
 }
 
 // serve opens the caches, and takes part in elections, or only follows the state, until outer ends or an error is permanent.
-func (r *run) serve(outer context.Context, disk vfs.FS) error {
-	dir, err := follower.OpenDirectory(outer, r.host.source, r.host.config.Dir, disk)
+func (r *run) serve(outer context.Context) error {
+	dir, err := r.host.OpenDirectory(outer)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	defer r.host.closeSender()
+	defer r.host.CloseSender()
 
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -42,23 +35,23 @@ func (r *run) serve(outer context.Context, disk vfs.FS) error {
 	defer r.openStore(ctx, dir)()
 	defer stop(nil)
 	if r.program.hasLookups() {
-		background.Go(func() { stop(r.followLookups(ctx, dir)) })
+		background.Go(func() { stop(r.host.FollowLookups(ctx, r.program.outline(), dir)) })
 	}
 
 	work := r.runElection
-	if r.host.config.ReadOnly {
+	if r.host.Config.ReadOnly {
 		work = r.follower.StandBy
 	}
-	stop(r.retry(ctx, r.host.monitor.SetFailure, work))
+	stop(r.host.Retry(ctx, r.host.Monitor.SetFailure, work))
 	return cmp.Or(outer.Err(), context.Cause(ctx))
 }
 
 // openStore prepares the cache of the state. Its result must be called once ctx has ended.
 func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStore func()) {
-	r.store = follower.NewStore(r.host.source, dir)
+	r.store = follower.NewStore(r.host.Source, dir)
 	r.follower = follower.New(r.store)
-	hasFiles := r.host.shard.IsOfMany() && r.store.HasFiles()
-	r.host.monitor.OpenStore(r.store.Kept, hasFiles)
+	hasFiles := r.host.Shard.IsOfMany() && r.store.HasFiles()
+	r.host.Monitor.OpenStore(r.store.Kept, hasFiles)
 	var purging sync.WaitGroup
 	purging.Go(func() { r.store.PurgeAfterErasures(ctx) })
 	return func() {
@@ -67,12 +60,6 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 		purging.Wait()
 		r.store.Kept.Close()
 	}
-}
-
-func (r *run) followLookups(ctx context.Context, dir *follower.Directory) error {
-	lookups := follower.NewLookups(r.host.source, dir, slices.Sorted(maps.Keys(r.program.schema.Lookups)))
-	r.host.monitor.BeginLookups(lookups)
-	return r.retry(ctx, r.host.monitor.SetLookupsFailure, lookups.Follow)
 }
 
 func (r *run) newOwner(m status.Membership) *owner {
@@ -84,7 +71,7 @@ func (r *run) newOwner(m status.Membership) *owner {
 
 // runElection takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
 func (r *run) runElection(outer context.Context) error {
-	if err := r.host.prepareTopics(outer, r.program); err != nil {
+	if err := r.host.PrepareTopics(outer, r.program.outline()); err != nil {
 		return err
 	}
 	e, err := joinElection(outer, r.host, r.program)
@@ -97,7 +84,7 @@ func (r *run) runElection(outer context.Context) error {
 
 	untilWon, stopStanding := poll.EndingWith(ctx, e.won)
 	defer stopStanding()
-	err = r.retry(untilWon, r.host.monitor.SetFailure, r.follower.StandBy)
+	err = r.host.Retry(untilWon, r.host.Monitor.SetFailure, r.follower.StandBy)
 	if ctx.Err() == nil && e.won.Err() != nil {
 		err = r.newOwner(e.membership).runTerms(ctx)
 	}
@@ -105,27 +92,4 @@ func (r *run) runElection(outer context.Context) error {
 		return context.Cause(e.ctx)
 	}
 	return err
-}
-
-// retry calls work again and again, until ctx ends or an error is permanent. show puts the last error into the status.
-func (r *run) retry(ctx context.Context, show func(error), work func(context.Context) error) error {
-	for failures := 1; ; failures++ {
-		began := time.Now()
-		err := work(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case fault.IsPermanent(err):
-			return err
-		case errors.Is(err, errNotOwner):
-			r.host.logger.Info("processor joins the election again", "cause", err)
-		default:
-			r.host.logger.Warn("processor cannot work for now, and will try again", "error", err)
-			show(err)
-		}
-		if time.Since(began) > failureMemory {
-			failures = 1
-		}
-		chans.Sleep(ctx, retryBackoff.After(failures))
-	}
 }

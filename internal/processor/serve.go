@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -23,10 +24,7 @@ import (
 
 // This file has how an owner begins a term, and runs its parts.
 
-var (
-	errNewPartitions = errors.New("an input has new partitions")
-	errExited        = errors.New("a handler has ended the goroutine of Run")
-)
+var errNewPartitions = errors.New("an input has new partitions")
 
 // runTerm runs one term. It returns an error if there should be no other.
 func (o *owner) runTerm(ctx context.Context) error {
@@ -39,7 +37,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	defer t.endWith(o.store.Cache())()
 	if o.program.hasLookups() {
 		var lookups cache.Cache
-		if err := o.host.monitor.Await(ctx, func(s *status.Status) bool {
+		if err := o.host.Monitor.Await(ctx, func(s *status.Status) bool {
 			lookups = s.Lookups
 			return lookups != nil
 		}); err != nil {
@@ -49,7 +47,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 		defer t.endWith(lookups)()
 	}
 	if o.watching == 0 {
-		o.watching = o.host.wall()
+		o.watching = o.host.Wall()
 	}
 	t.clock.Watching = o.watching
 
@@ -87,7 +85,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	last := o.store.Mark().Checkpoint
 	o.outputs.expect(last.Outputs...)
 	t := &term{
-		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.config.Name, Term: rand.Uint64() | 1},
+		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.Config.Name, Term: rand.Uint64() | 1},
 		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: o.host.newBatch(o.batchLimit), checkpoint: last,
 		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
@@ -109,16 +107,16 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 func (o *owner) checkLoaded(ctx context.Context) error {
 	switch mark := o.store.Mark(); {
 	case mark.Offset >= 0:
-		return o.host.checkState(mark.Checkpoint)
-	case o.host.shard.Index > 0:
-		return o.host.source.CheckFirstShard(ctx)
+		return o.host.CheckState(mark.Checkpoint)
+	case o.host.Shard.Index > 0:
+		return o.host.Source.CheckFirstShard(ctx)
 	}
 	return nil
 }
 
 // loadClock returns the stored clock, with the rules that this program has for it.
 func (o *owner) loadClock() (watermark.Clock, error) {
-	c := watermark.Clock{Clock: o.store.Mark().Checkpoint.Clock, Idle: idleMillis(o.host.config.Idle)}
+	c := watermark.Clock{Clock: o.store.Mark().Checkpoint.Clock, Idle: idleMillis(o.host.Config.Idle)}
 	position, err := cache.First(o.store.Cache(), cache.Prefixed(form.KindPosition.Prefix()))
 	hasHadInputs := position != ""
 	switch {
@@ -150,10 +148,10 @@ func (o *owner) serve(t *term, c *committer) error {
 	defer giveUp()
 	var background sync.WaitGroup
 	defer func() { // also if a handler ends the goroutine
-		t.end(errExited)
+		t.end(fault.ErrExited)
 		defer time.AfterFunc(poll.StopTimeout, giveUp).Stop()
 		background.Wait()
-		o.host.monitor.SetTerm(nil)
+		o.host.Monitor.SetTerm(nil)
 	}()
 	background.Go(func() { c.commitAll(committing, o.batchLimit) })
 	background.Go(func() { o.endAtNewPartitions(t) })
@@ -171,7 +169,7 @@ func (o *owner) admitUpdates(t *term) {
 	if o.defersUpdates {
 		chans.Sleep(t.ctx, 2*maxBatchAge)
 	}
-	o.host.monitor.SetTerm(t)
+	o.host.Monitor.SetTerm(t)
 }
 
 func (o *owner) endAtNewPartitions(t *term) {
@@ -193,11 +191,11 @@ func (t *term) rollStateTopic() {
 	var expected int64 // the number of the last checkpoint, unless there was work
 	rollsLeft := 0
 	for chans.Sleep(t.ctx, rollInterval) {
-		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.host.client); !isOnKafka && err == nil {
+		if isOnKafka, err := owntopic.IsOnKafka(t.ctx, t.host.Client); !isOnKafka && err == nil {
 			return
 		}
 		t.mu.Lock()
-		if t.checkpoint.Number != expected || !t.host.shard.IsOfMany() {
+		if t.checkpoint.Number != expected || !t.host.Shard.IsOfMany() {
 			rollsLeft = 2
 		}
 		if rollsLeft > 0 {

@@ -3,13 +3,10 @@ package processor
 import (
 	"cmp"
 	"context"
-	"runtime"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/follower"
-	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,28 +14,29 @@ import (
 // Shards is state.Shards. Each shard is a Processor, which gets its role from one membership in place of an election of its own.
 type Shards struct {
 	// whole has what the shards share: the directory, the lookups and the producer of Send. If there is one shard, it is that shard.
-	whole   *Processor
-	shards  []*Processor
-	rule    *placement.Rule
-	budget  *cache.Budget
-	warming chan struct{} // see follower.Source
-	// isMerged says that a reader shows the shards as one, and so places no key.
-	isMerged bool
+	whole  *Processor
+	shards []*Processor
+	rule   *placement.Rule
 }
 
 // NewShards returns count shards that do nothing before Run. One shard is a processor without shards.
 func NewShards(c stream.Client, config Config, count int) *Shards {
-	s := &Shards{
-		whole: New(c, config), rule: placement.NewRule(config.Partitioner, count), budget: cache.NewBudget(count),
-		warming: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)),
-	}
+	rule := placement.NewRule(config.Partitioner, count)
 	if count == 1 {
-		s.shards = []*Processor{s.whole}
-		return s
+		whole := New(c, config)
+		return &Shards{whole: whole, shards: []*Processor{whole}, rule: rule}
 	}
+	return newShards(c, config, count, rule)
+}
+
+func newShards(c stream.Client, config Config, count int, rule *placement.Rule) *Shards {
+	in, hosts := instance.NewWithShards(c, config, count, rule)
+	s := &Shards{whole: newProcessor(newHost(in.Shared)), rule: rule}
 	s.whole.host.family = s
-	for _, shard := range form.AllShards(count) {
-		s.shards = append(s.shards, newProcessor(s.whole.host.newShard(shard)))
+	for _, h := range hosts {
+		shard := newProcessor(newHost(h))
+		shard.host.family = s
+		s.shards = append(s.shards, shard)
 	}
 	return s
 }
@@ -50,7 +48,7 @@ func (s *Shards) All() []*Processor { return s.shards }
 func (s *Shards) IndexOf(key string) int {
 	index, err := s.rule.ShardOf(&stream.Record{Key: []byte(key)})
 	if err != nil {
-		s.whole.host.logger.Error("For cannot place a key, and returns shard 0", "error", err)
+		s.whole.host.Logger.Error("For cannot place a key, and returns shard 0", "error", err)
 	}
 	return index
 }
@@ -80,32 +78,32 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	}
 	h := whole.host
 	whole.program = runs[0].program
-	h.monitor.BeginRun(whole.program.outline())
-	dir, err := follower.OpenDirectory(outer, h.source, h.config.Dir, s.whole.Disk)
+	h.Monitor.BeginRun(whole.program.outline())
+	dir, err := h.OpenDirectory(outer)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	defer h.closeSender()
+	defer h.CloseSender()
 
 	ctx, stop, first := untilFirstError(outer)
 	defer stop(nil)
 	var running sync.WaitGroup
 	for _, r := range runs {
-		part := dir.OfShard(r.host.source)
+		part := dir.OfShard(r.host.Source)
 		defer part.Close()
 		closeStore := r.openStore(ctx, part)
 		running.Go(func() {
 			defer closeStore()
-			defer stop(errExited) // if a handler ends the goroutine
-			stop(r.host.about(r.playRoles(ctx)))
+			defer stop(fault.ErrExited) // if a handler ends the goroutine
+			stop(r.host.About(r.playRoles(ctx)))
 		})
 	}
 	if whole.program.hasLookups() {
-		running.Go(func() { stop(whole.followLookups(ctx, dir)) })
+		running.Go(func() { stop(h.FollowLookups(ctx, whole.program.outline(), dir)) })
 	}
-	if !h.config.ReadOnly {
-		stop(whole.retry(ctx, h.monitor.SetGroupFailure, newMember(s, whole.program).run))
+	if !h.Config.ReadOnly {
+		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, newMember(s, whole.program).run))
 	}
 	running.Wait()
 	return cmp.Or(outer.Err(), first())
@@ -120,7 +118,7 @@ func (s *Shards) beginRuns() (runs []*run, _ error) {
 		runs = append(runs, r)
 		if !r.program.readsSameAs(runs[0].program) {
 			return nil, fault.Invalid("shard %d has other inputs or lookups than shard 0; register them in the function that NewShards calls",
-				p.host.shard.Index)
+				p.host.Shard.Index)
 		}
 	}
 	return runs, nil
@@ -146,7 +144,7 @@ func together(outer context.Context, shards []*Processor, fn func(*Processor, co
 	for _, p := range shards {
 		calls.Go(func() {
 			if err := fn(p, ctx); err != nil {
-				stop(p.host.about(err))
+				stop(p.host.About(err))
 			}
 		})
 	}

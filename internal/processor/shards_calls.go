@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
@@ -15,10 +16,10 @@ import (
 
 // CatchUp is state.Shards.CatchUp.
 func (s *Shards) CatchUp(ctx context.Context) error {
-	if err := s.whole.host.checkCaller(ctx, "CatchUp"); err != nil {
+	if err := s.whole.host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	if len(s.shards) == 1 || s.whole.host.config.ReadOnly {
+	if len(s.shards) == 1 || s.whole.host.Config.ReadOnly {
 		return together(ctx, s.shards, (*Processor).CatchUp)
 	}
 	held, err := s.held(ctx)
@@ -41,12 +42,12 @@ func (s *Shards) Ready(ctx context.Context) error {
 	if len(s.shards) == 1 {
 		return s.whole.View(ctx, func(*tables.Reading) error { return nil })
 	}
-	if err := s.whole.host.checkCaller(ctx, "Ready"); err != nil {
+	if err := s.whole.host.CheckCaller(ctx, "Ready"); err != nil {
 		return err
 	}
 	for _, p := range s.shards {
-		if err := p.host.monitor.AwaitLoaded(ctx, func(s *status.Status) bool { return s.IsElsewhere() || s.CanTakeOver() }); err != nil {
-			return p.host.about(p.withReason(ctx, err))
+		if err := p.host.Monitor.AwaitLoaded(ctx, func(s *status.Status) bool { return s.IsElsewhere() || s.CanTakeOver() }); err != nil {
+			return p.host.About(p.withReason(ctx, err))
 		}
 	}
 	return nil
@@ -55,7 +56,7 @@ func (s *Shards) Ready(ctx context.Context) error {
 // held returns the shards of which the instance should have a copy.
 func (s *Shards) held(ctx context.Context) (held []*Processor, _ error) {
 	for _, p := range s.shards {
-		r, err := p.host.monitor.AwaitRole(ctx)
+		r, err := p.host.Monitor.AwaitRole(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -75,7 +76,7 @@ func (s *Shards) byOwner(ctx context.Context, method string) (own, others []*Pro
 		switch _, err := p.awaitTerm(ctx); err.(type) {
 		case nil:
 			own = append(own, p)
-		case NotOwner:
+		case fault.NotOwner:
 			others = append(others, p)
 		default:
 			return nil, nil, p.withReason(ctx, err)
@@ -97,12 +98,12 @@ func (s *Shards) Drain(ctx context.Context) error {
 		return err
 	}
 	for _, p := range others {
-		last, err := p.host.source.Last(ctx)
+		last, err := p.host.Source.Last(ctx)
 		if err != nil {
-			return p.host.about(err)
+			return p.host.About(err)
 		}
 		if !last.Checkpoint.Clock.Drain.IsOver() {
-			return p.host.notOwner()
+			return p.host.NotOwner()
 		}
 	}
 	return s.CatchUp(ctx) // it reports what a handler has sent to a shard that was drained already
@@ -118,7 +119,7 @@ func drainTogether(ctx context.Context, shards []*Processor) error {
 	}
 	commits := func() (sum int64) {
 		for _, p := range shards {
-			sum += p.host.monitor.Read().Checkpoint.Number
+			sum += p.host.Monitor.Read().Checkpoint.Number
 		}
 		return sum
 	}

@@ -23,7 +23,7 @@ func (s *Shards) HasEnded() bool { return s.whole.HasEnded() }
 func (s *Shards) bestInformed() []*Processor {
 	best := slices.Clone(s.shards)
 	h := s.whole.host
-	for _, instance := range internals.ProcessorsOf(h.client).Named(h.config.Name) {
+	for _, instance := range internals.ProcessorsOf(h.Client).Named(h.Config.Name) {
 		if other, ok := instance.(*Shards); ok && other != s && len(other.shards) == len(best) {
 			for i, p := range other.shards {
 				if p.IsOwner() {
@@ -55,7 +55,7 @@ func (s *Shards) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 	all := client.Settlement{Checkpoints: map[int]int64{}}
 	for _, p := range s.shards {
-		shown := p.host.monitor.Read()
+		shown := p.host.Monitor.Read()
 		if shown.IsElsewhere() {
 			continue
 		}
@@ -64,7 +64,7 @@ func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 			err = errors.New("it is about to move to another instance")
 		}
 		if err != nil {
-			return all, p.host.shard.About(err)
+			return all, p.host.Shard.About(err)
 		}
 		maps.Copy(all.Checkpoints, settled.Checkpoints)
 		all.Fired += settled.Fired
@@ -75,17 +75,17 @@ func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 // Metrics needs two requests for the lag, however many shards there are.
 func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	h := s.whole.host
-	whole := h.monitor.Read()
+	whole := h.Monitor.Read()
 	tps := h.inputPartitions(&whole)
 	ofGroup := groupPositions(ctx, &whole, tps)
 	ends := h.endsOf(ctx, tps)
 
-	all := stream.ProcessorMetrics{IsReader: h.config.ReadOnly, Err: cmp.Or(whole.Ended, whole.GroupFailure, whole.LookupsFailure)}
+	all := stream.ProcessorMetrics{IsReader: h.Config.ReadOnly, Err: cmp.Or(whole.Ended, whole.GroupFailure, whole.LookupsFailure)}
 	if whole.Lookups == nil {
 		all.LoadLeft = whole.LookupsLeft
 	}
 	for _, p := range s.bestInformed() {
-		shown := p.host.monitor.Read()
+		shown := p.host.Monitor.Read()
 		m := stream.ProcessorMetrics{IsElsewhere: true, Lag: -1}
 		if !shown.IsElsewhere() {
 			m = p.metricsOf(&shown)
@@ -96,7 +96,7 @@ func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
 		if shown.Role != nil && !m.IsReader {
 			m.Lag = lagOf(p.host.inputPartitions(&whole), ofGroup, ends)
 		}
-		addShard(&all, p.host.shard, m)
+		addShard(&all, p.host.Shard, m)
 	}
 	isKnown := func(m stream.ProcessorMetrics) bool { return !m.IsElsewhere }
 	isOpen := func(m stream.ProcessorMetrics) bool { return isKnown(m) && !m.IsDrained }

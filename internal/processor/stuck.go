@@ -83,14 +83,14 @@ func (f *failures) noteFailure(s subject, cause error) {
 	st.attempts++
 	st.cause = cause
 	st.omitsContent = false
-	st.isGivenUp = f.host.config.MaxAttempts > 0 && st.attempts >= f.host.config.MaxAttempts && !isFaultOfState(cause)
+	st.isGivenUp = f.host.Config.MaxAttempts > 0 && st.attempts >= f.host.Config.MaxAttempts && !isFaultOfState(cause)
 	if st.isGivenUp && !wasGivenUp {
 		return
 	}
 
 	pause := handlerBackoff.After(st.attempts)
 	st.retryAt = time.Now().Add(pause)
-	f.host.logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
+	f.host.Logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
 	f.publishStuck()
 }
 
@@ -127,7 +127,7 @@ func (f *failures) publishStuck() {
 	if st := f.stuck; st != nil && st.cause != nil {
 		report = status.Stuck{Name: st.name, Record: st.record, Since: st.since, Cause: st.cause}
 	}
-	f.host.monitor.SetStuck(report)
+	f.host.Monitor.SetStuck(report)
 }
 
 // postpone lets all input wait for a subject.
@@ -135,7 +135,7 @@ func (f *failures) postpone(s subject, cause error, pause time.Duration) {
 	st := f.getStuckOn(s)
 	st.cause = cause
 	st.retryAt = time.Now().Add(pause)
-	f.host.logger.Warn("processor waits, and will try again", "on", st.name, "in", pause, "error", cause)
+	f.host.Logger.Warn("processor waits, and will try again", "on", st.name, "in", pause, "error", cause)
 	f.publishStuck()
 }
 

@@ -39,7 +39,7 @@ func (c *Call) addCopy(topic string, s subject, reason string, omitsContent bool
 	}
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 	copied.Headers = append(copied.Headers, s.place()...)
-	copied.Headers = append(copied.Headers, errorHeader("group", c.term.host.config.Name), errorHeader("message", reason))
+	copied.Headers = append(copied.Headers, errorHeader("group", c.term.host.Config.Name), errorHeader("message", reason))
 	c.addOutput(copied, true)
 	c.hasCopy = !omitsContent
 }

@@ -137,7 +137,7 @@ func (t *term) awaitOutcome(ctx context.Context, b *batch) error {
 
 // isBatchFull reports whether the open batch has reached its limit of calls or of bytes. The caller holds mu.
 func (t *term) isBatchFull() bool {
-	maxBytes := min(t.host.source.Budget.Share(form.MaxBatchBytes), t.open.linkBytes)
+	maxBytes := min(t.host.Source.Budget.Share(form.MaxBatchBytes), t.open.linkBytes)
 	return t.open.calls >= t.open.limit || t.openBytes() >= maxBytes
 }
 
@@ -148,5 +148,5 @@ func (t *term) openBytes() int { return t.open.outputBytes + t.state.ChangedByte
 func (t *term) restartIdle() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.clock.Watching = t.host.wall()
+	t.clock.Watching = t.host.Wall()
 }

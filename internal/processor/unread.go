@@ -36,7 +36,7 @@ type stretch struct {
 func (h *host) checkAllRead(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
-	s := h.monitor.Read()
+	s := h.Monitor.Read()
 	if s.State == nil {
 		return cache.ErrEnded
 	}
@@ -56,7 +56,7 @@ func (h *host) stretchesOfAll(ctx context.Context, s *status.Status) (all []stre
 	for _, topic := range topics {
 		stretches, err := h.stretchesOf(ctx, s.State, topic)
 		// An input may have been retired, and an engine beside a running program does not know one that is empty.
-		mayBeUnknown := !s.Program.HasInput(topic) || h.config.ReadOnly
+		mayBeUnknown := !s.Program.HasInput(topic) || h.Config.ReadOnly
 		if mayBeUnknown && errors.Is(err, stream.ErrUnknownTopic) {
 			continue
 		}
@@ -70,19 +70,19 @@ func (h *host) stretchesOfAll(ctx context.Context, s *status.Status) (all []stre
 
 // stretchesOf returns a stretch for each partition of a topic that has not been read to its present end.
 func (h *host) stretchesOf(ctx context.Context, state cache.Reader, topic string) (all []stretch, _ error) {
-	infos, err := h.admin.Topics(client.WithOptionalSettings(ctx), topic)
+	infos, err := h.Admin.Topics(client.WithOptionalSettings(ctx), topic)
 	if err != nil {
 		return nil, err
 	}
-	tps := h.shard.Partitions(topic, infos[0].Partitions)
+	tps := h.Shard.Partitions(topic, infos[0].Partitions)
 	if len(tps) == 0 {
 		return nil, nil
 	}
-	ends, err := h.admin.EndOffsets(ctx, tps...)
+	ends, err := h.Admin.EndOffsets(ctx, tps...)
 	if err != nil {
 		return nil, err
 	}
-	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.admin.Groups(client.WithoutLag(ctx), h.config.Name) })
+	groups := sync.OnceValues(func() ([]stream.GroupInfo, error) { return h.Admin.Groups(client.WithoutLag(ctx), h.Config.Name) })
 	for _, tp := range tps {
 		s := stretch{tp: tp, end: ends[tp].Offset}
 		switch stored, err := status.StoredPosition(state, tp); {
@@ -114,10 +114,10 @@ func (h *host) checkEmpty(ctx context.Context, stretches []stretch) error {
 		ends[s.tp] = stream.OffsetMetadata{Offset: s.end}
 	}
 	maxBytes := 64 << 10 // one record is enough
-	if h.isRemote {      // it also limits each response there, and many aborted records may come first
-		maxBytes = h.source.Budget.Share(1 << 20)
+	if h.IsRemote {      // it also limits each response there, and many aborted records may come first
+		maxBytes = h.Source.Budget.Share(1 << 20)
 	}
-	return h.source.ReadInputs(ctx, starts, ends, maxBytes, func(r *stream.Record) error {
+	return h.Source.ReadInputs(ctx, starts, ends, maxBytes, func(r *stream.Record) error {
 		return unreadError{stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}, r.Offset}
 	})
 }

@@ -14,27 +14,6 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// NotOwner is the error of an Update on a standby. It holds the owner's address.
-type NotOwner string
-
-func (NotOwner) Error() string { return "another instance is the processor's owner" }
-
-func (h *host) refusalAt(s *status.Status) NotOwner {
-	address := s.Checkpoint.Owner
-	if h.shard.IsOfMany() {
-		address = s.PlannedOwner
-	}
-	if address == h.config.Address { // this instance before a restart, so the new owner is not known yet
-		return ""
-	}
-	return NotOwner(address)
-}
-
-func (h *host) notOwner() NotOwner {
-	s := h.monitor.Read()
-	return h.refusalAt(&s)
-}
-
 // maxUpdateTries is how many commits of an Update may fail before it returns their error.
 const maxUpdateTries = 5
 
@@ -89,14 +68,14 @@ func (p *Processor) Update(ctx context.Context, fn func(context.Context, *Call) 
 // awaitTerm returns the term that takes calls. Errors: NotOwner; those of Run and of ctx.
 func (p *Processor) awaitTerm(ctx context.Context) (t *term, _ error) {
 	var refusal error
-	err := p.host.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
+	err := p.host.Monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
 		if t, _ = s.Term.(*term); t != nil && t.ctx.Err() == nil {
 			return true
 		}
 		if !s.KnowsOtherOwner() {
 			return false
 		}
-		refusal = p.host.refusalAt(s)
+		refusal = p.host.NotOwnerAt(s)
 		return true
 	})
 	if err == nil {
@@ -121,7 +100,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 		return u, err
 	}
 	defer t.release()
-	now, closed := t.clock.ForUpdate(t.host.wall())
+	now, closed := t.clock.ForUpdate(t.host.Wall())
 	c := t.beginCall(now, closed)
 	defer c.end()
 	c.Reading.HidesExpired = t.host.hidesExpired(t.program.hasHandlers())
@@ -130,7 +109,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	t.watch.enter(anUpdate{})
 	defer t.watch.leave()
 
-	u.result = c.Reading.Outcome(fn(t.host.markAsCall(ctx), c))
+	u.result = c.Reading.Outcome(fn(t.host.MarkAsCall(ctx), c))
 	if errors.Is(c.Reading.Err(), cache.ErrEnded) {
 		t.end(c.Reading.Err())
 		return u, errTermEnded
@@ -140,8 +119,8 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	}
 	if u.hasEffect = u.result == nil && c.hasEffect(); u.hasEffect {
 		c.traceOutput(ctx)
-		if t.host.shard.IsOfMany() && !c.isErasing && c.HasChanged() {
-			t.checkpoint.RuledOut = t.host.family.rule.RuleOutOthers()
+		if t.host.Shard.IsOfMany() && !c.isErasing && c.HasChanged() {
+			t.checkpoint.RuledOut = t.host.Rule.RuleOutOthers()
 		}
 		c.keep(nil)
 		isSooner := t.clock.NoteUpdate(now, c.HasSetTimer)

@@ -16,10 +16,10 @@ import (
 
 // View is state.Processor.View.
 func (p *Processor) View(ctx context.Context, fn func(*tables.Reading) error) error {
-	if err := p.host.checkCaller(ctx, "View"); err != nil {
+	if err := p.host.CheckCaller(ctx, "View"); err != nil {
 		return err
 	}
-	if !p.host.config.ReadOnly || p.host.shard.IsOfMany() {
+	if !p.host.Config.ReadOnly || p.host.Shard.IsOfMany() {
 		return viewOf(ctx, []*Processor{p}, fn)
 	}
 	return p.host.inRole(ctx, func(ctx context.Context, r *role) error {
@@ -59,9 +59,9 @@ type view struct {
 func (v *view) add(ctx context.Context, h *host) error {
 	var refusal error
 	committed := int64(math.MaxInt64) // before the call
-	err := h.monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
-		if h.shard.IsOfMany() && s.IsStandby && (s.IsLoading() || s.IsElsewhere() || s.IsWriting) {
-			refusal = h.refusalAt(s)
+	err := h.Monitor.AwaitLoaded(ctx, func(s *status.Status) bool {
+		if h.Shard.IsOfMany() && s.IsStandby && (s.IsLoading() || s.IsElsewhere() || s.IsWriting) {
+			refusal = h.NotOwnerAt(s)
 			return true
 		}
 		committed = min(committed, s.Committed)
@@ -124,7 +124,7 @@ func (p *Processor) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
 }
 
 func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot, _ error) {
-	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.monitor.Read().State == nil }) {
+	if slices.ContainsFunc(shards, func(p *Processor) bool { return p.host.Monitor.Read().State == nil }) {
 		return nil, nil
 	}
 	for _, p := range shards {
@@ -142,16 +142,16 @@ func snapshotsOf(ctx context.Context, shards []*Processor) (all []cache.Snapshot
 
 // latestSnapshot may return nil. An instance that is not the owner gets a moment to read the last commit.
 func (p *Processor) latestSnapshot(ctx context.Context) (state cache.Snapshot) {
-	before := p.host.monitor.Read()
+	before := p.host.Monitor.Read()
 	limited, cancel := context.WithTimeout(ctx, poll.Patience)
 	defer cancel()
 	wanted := before.Committed
 	if before.Term == nil {
-		if last, err := p.host.source.Last(limited); err == nil { // otherwise the cache is the best that there is
+		if last, err := p.host.Source.Last(limited); err == nil { // otherwise the cache is the best that there is
 			wanted = last.Checkpoint.Number
 		}
 	}
-	_ = p.host.monitor.Await(limited, func(s *status.Status) bool { // the caller then loads the state by itself
+	_ = p.host.Monitor.Await(limited, func(s *status.Status) bool { // the caller then loads the state by itself
 		if s.State != nil && s.Checkpoint.Number >= wanted {
 			state, _ = s.State.Snapshot() // the goroutine of Run handles a cache that has failed
 		}

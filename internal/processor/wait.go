@@ -20,7 +20,7 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 	}
 	var sender stream.Producer
 	isDrained := false
-	if err := p.host.monitor.Await(ctx, func(s *status.Status) bool {
+	if err := p.host.Monitor.Await(ctx, func(s *status.Status) bool {
 		sender = s.Sender
 		isDrained = s.IsDrained()
 		return sender != nil
@@ -39,7 +39,7 @@ func (p *Processor) Send(ctx context.Context, r *stream.Record) (stream.Receipt,
 
 // Wait is state.Processor.Wait.
 func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
-	if err := p.host.checkCaller(ctx, "Wait"); err != nil {
+	if err := p.host.CheckCaller(ctx, "Wait"); err != nil {
 		return err
 	}
 	if receipt.Offset < 0 {
@@ -57,17 +57,17 @@ func (p *Processor) Wait(ctx context.Context, receipt stream.Receipt) error {
 }
 
 func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) error {
-	running, err := p.host.monitor.AwaitProgram(ctx)
+	running, err := p.host.Monitor.AwaitProgram(ctx)
 	if err != nil {
 		return err
 	}
 
 	isInput, isLookup := running.HasInput(receipt.Topic), running.Schema.Lookups[receipt.Topic]
-	if !isInput && !isLookup && !p.host.config.ReadOnly {
+	if !isInput && !isLookup && !p.host.Config.ReadOnly {
 		return p.host.errNotRead(receipt.Topic)
 	}
 	if isLookup {
-		if err := p.host.whole.monitor.AwaitLookups(ctx); err != nil || !isInput {
+		if err := p.host.Shared.Monitor.AwaitLookups(ctx); err != nil || !isInput {
 			return err
 		}
 	}
@@ -75,7 +75,7 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 	if as.duty == status.None {
 		return p.host.awaitGroup(ctx, []stretch{{tp, receipt.Offset, receipt.Offset + 1}})
 	}
-	if p.host.config.ReadOnly {
+	if p.host.Config.ReadOnly {
 		if err := p.host.learnInput(ctx, receipt.Topic); err != nil {
 			return p.explainToReader(ctx, err)
 		}
@@ -83,7 +83,7 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 	p.host.waits.Add(1)
 	defer p.host.waits.Add(-1)
 	isHandled := false
-	err = p.host.monitor.Await(ctx, func(s *status.Status) bool {
+	err = p.host.Monitor.Await(ctx, func(s *status.Status) bool {
 		offset, isKnown := s.Position(tp)
 		isHandled = isKnown && offset > receipt.Offset
 		return isHandled || s.IsDrained()
@@ -95,5 +95,5 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 }
 
 func (h *host) errNotRead(topic string) error {
-	return fault.Invalid("topic %.255q is neither an input nor a lookup of processor %s", topic, h.config.Name)
+	return fault.Invalid("topic %.255q is neither an input nor a lookup of processor %s", topic, h.Config.Name)
 }

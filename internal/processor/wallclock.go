@@ -33,7 +33,7 @@ type wallWait struct {
 
 // blameWallClock postpones the flaw of a record whose time is far after the wall clock, if that clock has gone back. It needs term.mu.
 func (l *loop) blameWallClock(flaw error, wall int64) error {
-	latest := max(l.host.latestWall(), l.term.clock.Now)
+	latest := max(l.host.LatestWall(), l.term.clock.Now)
 	if latest <= wall+wallTolerance.Milliseconds() || l.term.clock.Drain != "" {
 		return flaw
 	}
@@ -55,7 +55,7 @@ func (h *host) errClockAhead(c form.Clock, wall int64) error {
 		return nil
 	}
 	return fmt.Errorf("the processor's clock, %s, is ahead of the wall clock, %s, so records can be late and timers early; correct "+
-		"the wall clock, or if it is right now, %s", form.FormatTime(c.Now), form.FormatTime(wall), h.source.Advice().ResetClock())
+		"the wall clock, or if it is right now, %s", form.FormatTime(c.Now), form.FormatTime(wall), h.Source.Advice().ResetClock())
 }
 
 // logClockAhead logs errClockAhead once in a term. It needs term.mu.
@@ -68,14 +68,14 @@ func (l *loop) logClockAhead(wall int64) {
 		if l.mustAwait(wall) {
 			err = fmt.Errorf("%w; to handle input meanwhile, set Config.NoClockWait", err)
 		}
-		l.host.logger.Error("the wall clock has gone back", "processor_waits", l.mustAwait(wall), "error", err)
+		l.host.Logger.Error("the wall clock has gone back", "processor_waits", l.mustAwait(wall), "error", err)
 	}
 }
 
 // mustAwait reports whether the clock is so far ahead of the wall clock that windows and timers would be useless. It needs term.mu.
 func (l *loop) mustAwait(wall int64) bool {
 	isFarAhead := l.term.clock.Drain == "" && l.term.clock.Now > wall+maxAhead.Milliseconds()
-	return isFarAhead && l.term.state.UsesTime() && !l.host.config.NoClockWait
+	return isFarAhead && l.term.state.UsesTime() && !l.host.Config.NoClockWait
 }
 
 // awaitWallClock holds the loop at the start of a term for as long as mustAwait says. Calls of Update continue. If the wall clock goes
@@ -83,7 +83,7 @@ func (l *loop) mustAwait(wall int64) bool {
 func (l *loop) awaitWallClock(ctx context.Context) {
 	for hasWaited := false; ; hasWaited = true {
 		l.term.mu.Lock()
-		wall := l.host.wall()
+		wall := l.host.Wall()
 		mustWait := l.mustAwait(wall)
 		l.logClockAhead(wall)
 		if hasWaited {

@@ -47,8 +47,8 @@ func (w *watchdog) report() {
 		return
 	}
 	report := status.Stuck{Name: w.subject.String(), Record: recordPlaceOf(w.subject), Since: time.Now().Add(-slowCall), Cause: errSlowCall}
-	w.host.logger.Error("processor is stuck", "on", report.Name, "error", report.Cause)
-	w.replaced = new(w.host.monitor.SetStuck(report))
+	w.host.Logger.Error("processor is stuck", "on", report.Name, "error", report.Cause)
+	w.replaced = new(w.host.Monitor.SetStuck(report))
 }
 
 func (w *watchdog) enter(subject fmt.Stringer) {
@@ -64,6 +64,6 @@ func (w *watchdog) leave() {
 	if w.replaced == nil {
 		return
 	}
-	w.host.monitor.RestoreStuck(errSlowCall, *w.replaced)
+	w.host.Monitor.RestoreStuck(errSlowCall, *w.replaced)
 	w.replaced = nil
 }

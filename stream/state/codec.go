@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -38,8 +39,8 @@ type store[V any] struct {
 }
 
 // check returns an error if the processor must not run with this type.
-func (s store[V]) check(instance processor.Instance) error {
-	writer := jsonWriter{instance, s.noun, s.name}
+func (s store[V]) check(in *instance.Instance) error {
+	writer := jsonWriter{in, s.noun, s.name}
 	switch s.codec {
 	case nil:
 		return writer.checkType(reflect.TypeFor[*V]())
@@ -50,17 +51,17 @@ func (s store[V]) check(instance processor.Instance) error {
 }
 
 // marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
-func (s store[V]) marshal(instance processor.Instance, dst []byte, value V) ([]byte, error) {
+func (s store[V]) marshal(in *instance.Instance, dst []byte, value V) ([]byte, error) {
 	if isJSON(s.codec) {
 		if encoded, ok := fastjson.Marshal(&value); ok && string(encoded) != "{}" { // CheckExported may refuse that
 			return encoded, nil
 		}
 	}
-	writer := jsonWriter{instance, s.noun, s.name}
+	writer := jsonWriter{in, s.noun, s.name}
 	switch s.codec {
 	case nil:
 		encoded, err := writer.marshal(&value) // a pointer has the MarshalJSON of either receiver
-		if err == nil && !instance.IsStrict() {
+		if err == nil && !in.IsStrict() {
 			err = usercode.CheckExported(&value, encoded)
 		}
 		return encoded, err
@@ -101,7 +102,7 @@ func (s store[V]) audit(a *tables.Audit, encoded []byte) {
 
 // jsonWriter keeps JSON from changing the values of a store in silence. It is not generic, so it is compiled only once.
 type jsonWriter struct {
-	instance   processor.Instance
+	instance   *instance.Instance
 	noun, name string
 }
 

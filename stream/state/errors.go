@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 )
@@ -48,7 +47,7 @@ func (e *NotOwnerError) Error() string {
 func (e *NotOwnerError) Unwrap() error { return ErrNotOwner }
 
 func publicError(err error) error {
-	if address, ok := err.(processor.NotOwner); ok {
+	if address, ok := err.(fault.NotOwner); ok {
 		return &NotOwnerError{string(address)}
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -51,7 +52,7 @@ type Joined[L, R any] struct {
 
 // JoinSide takes the values of one side of a Join. Get it from Join.Handle.
 type JoinSide[V any] struct {
-	owner processor.Instance
+	owner *instance.Instance
 	// These are functions, so that the generic methods behind them are not compiled again in the packages of users.
 	encode func(c *processor.Call, value V) ([]byte, bool)
 	add    func(ctx context.Context, tx *Tx, key string, value joinValue) error

@@ -3,7 +3,6 @@ package costs
 import (
 	"context"
 	"fmt"
-	"reflect"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -33,7 +32,7 @@ func handleChanges(p *state.Processor) {
 
 func (s *scene) runProcessor(eng *stream.Engine, megabytes int) func(int) {
 	p := kit.Must(state.New(eng, config))(s)
-	s.keepCacheOnDisk(reflect.ValueOf(p), "inner")
+	s.keepCacheOnDisk(p)
 	handleChanges(p)
 	streamtest.Go(s, p.Run)
 	return s.storeAccounts(megabytes, func(string) *state.Processor { return p })

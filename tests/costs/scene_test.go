@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -57,13 +59,11 @@ func (s *scene) open(o stream.Options) *stream.Engine {
 	return eng
 }
 
-// keepCacheOnDisk sets the unexported file system of a processor, to which the fields lead.
-func (s *scene) keepCacheOnDisk(processor reflect.Value, fields ...string) {
-	for _, name := range append(fields, "Disk") {
-		field := processor.Elem().FieldByName(name)
-		processor = reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
-	}
-	processor.Set(reflect.ValueOf(s.disk))
+// keepCacheOnDisk puts the caches of a processor, and of its other shards, on the scene's disk. Package state has no call for that.
+func (s *scene) keepCacheOnDisk(p *state.Processor) {
+	field := reflect.ValueOf(p).Elem().FieldByName("inner")
+	inner := reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Interface()
+	inner.(interface{ Instance() *instance.Instance }).Instance().Disk = s.disk
 }
 
 // noise returns bytes that do not compress.

@@ -1,8 +1,6 @@
 package costs
 
 import (
-	"reflect"
-
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
@@ -13,7 +11,7 @@ func init() { features["4 shards of 5 MB"] = shards }
 
 func shards(s *scene) func(int) {
 	all := kit.Must(state.NewShards(s.open(stream.Options{}), config, 4, handleChanges))(s)
-	s.keepCacheOnDisk(reflect.ValueOf(all), "inner", "whole")
+	s.keepCacheOnDisk(all.For(""))
 	streamtest.Go(s, all.Run)
 	return s.storeAccounts(20, all.For)
 }

@@ -29,6 +29,17 @@ var ErrImporting = errors.New("an import into the state has not finished")
 // ErrNoLookup means that the topic of a lookup is missing.
 var ErrNoLookup = errors.New("a processor does not create the topic of a lookup")
 
+// ErrNotOwner ends the work of an owner, since another instance may be the owner now.
+var ErrNotOwner = errors.New("this instance is no longer the owner")
+
+// ErrExited is the error of a Run whose goroutine a handler has ended, as with runtime.Goexit.
+var ErrExited = errors.New("a handler has ended the goroutine of Run")
+
+// NotOwner is the error of a call that only the owner can serve. It holds the owner's address.
+type NotOwner string
+
+func (NotOwner) Error() string { return "another instance is the processor's owner" }
+
 // Invalid returns an error that matches stream.ErrInvalidConfig.
 func Invalid(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", stream.ErrInvalidConfig, fmt.Sprintf(format, args...))
@@ -53,6 +64,11 @@ func IsPermanent(err error) bool {
 		ErrPosition, stream.ErrClosed, stream.ErrReadOnly, stream.ErrCorrupt, stream.ErrUnsupported, stream.ErrInvalidConfig,
 		stream.ErrInvalidTopic, stream.ErrInvalidPartitions, stream.ErrTopicExists, stream.ErrInconsistentProtocol,
 		kafka.ErrAccessDenied, kafka.ErrForgottenTxn, kafka.ErrTxnTimeout, ErrNoLookup, ErrImporting)
+}
+
+// IsOutage reports whether an error of a partition passes by itself or after a repair, with the same records at the same offsets.
+func IsOutage(err error) bool {
+	return (stream.IsRetriable(err) && !errors.Is(err, stream.ErrUnknownTopic)) || errors.Is(err, stream.ErrCorrupt)
 }
 
 // ShortestPause is the least time between two tries of one call.

@@ -80,8 +80,9 @@ type Place struct {
 
 // Program is what the application has registered, without its functions. It never changes.
 type Program struct {
-	Inputs []string // sorted
-	Schema *tables.Schema
+	Inputs   []string // sorted
+	Unplaced []string // the inputs whose records count in whichever shard they are
+	Schema   *tables.Schema
 }
 
 // HasInput reports whether a topic has a handler.

@@ -1,4 +1,4 @@
-package processor
+package instance
 
 import (
 	"log/slog"
@@ -29,5 +29,8 @@ type Config struct {
 // StateTopic returns the name of the state topic.
 func (c *Config) StateTopic() string { return kafka.StateTopicPrefix + c.Name }
 
-func (c *Config) deadTopic() string { return c.Name + kafka.DeadTopicSuffix }
-func (c *Config) lateTopic() string { return c.Name + kafka.LateTopicSuffix }
+// DeadTopic returns the name of the topic of dead letters.
+func (c *Config) DeadTopic() string { return c.Name + kafka.DeadTopicSuffix }
+
+// LateTopic returns the name of the topic of late records.
+func (c *Config) LateTopic() string { return c.Name + kafka.LateTopicSuffix }
