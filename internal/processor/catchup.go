@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -61,7 +62,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
 		_ = h.Monitor.Await(limited, func(s *status.Status) bool { // an error that matters is returned below
-			left, hasAdvanced = advance(left, s.Position)
+			left, hasAdvanced = unread.Advance(left, s.Position)
 			isDrained = s.IsDrained()
 			isReplaced = needsOwner && s.KnowsOtherOwner()
 			return hasAdvanced || isReplaced
@@ -77,14 +78,15 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		idleWaits++
 
 		began := time.Now()
-		found := h.checkEmpty(ctx, left)
-		if errors.Is(found, errUnread) {
+		found := unread.CheckEmpty(ctx, h.Host, left)
+		_, hasUnread := errors.AsType[unread.Error](found)
+		if hasUnread {
 			leastWait = probePauseFactor * time.Since(began)
 		}
 		switch {
 		case found == nil:
 			left = nil
-		case errors.Is(found, errUnread) && isDrained:
+		case hasUnread && isDrained:
 			err = fmt.Errorf("%w: %v", fault.ErrDrained, found)
 		default: // the processor meets any other error too
 			err = cmp.Or(h.Monitor.Read().Ended, ctx.Err())
@@ -97,7 +99,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
-func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
+func (h *host) awaitEnds(ctx context.Context) ([]unread.Range, error) {
 	for failures := 1; ; failures++ {
 		loaded, err := h.Monitor.AwaitState(ctx)
 		if err != nil {
@@ -106,7 +108,7 @@ func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 		if loaded.IsElsewhere() {
 			return nil, h.NotOwnerAt(&loaded)
 		}
-		left, err := h.stretchesOfAll(ctx, &loaded)
+		left, err := unread.OfInputs(ctx, h.Host, &loaded)
 		if !fault.IsOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
 			return left, err
 		}
@@ -114,21 +116,4 @@ func (h *host) awaitEnds(ctx context.Context) ([]stretch, error) {
 			return nil, fmt.Errorf("%w: %v", ctx.Err(), err)
 		}
 	}
-}
-
-// positions says up to which offset a partition has been handled.
-type positions func(stream.TopicPartition) (offset int64, isKnown bool)
-
-// advance moves stretches to their positions, and drops those that have been read.
-func advance(stretches []stretch, position positions) (left []stretch, hasAdvanced bool) {
-	for _, st := range stretches {
-		if offset, isKnown := position(st.tp); isKnown && offset > st.from {
-			st.from = offset
-			hasAdvanced = true
-		}
-		if st.from < st.end {
-			left = append(left, st)
-		}
-	}
-	return left, hasAdvanced
 }

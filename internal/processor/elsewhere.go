@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -38,8 +39,8 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 	}
 }
 
-// wholeInputs returns stretches from the start. An instance without inputs takes those of the other members.
-func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
+// wholeInputs returns ranges from the start. An instance without inputs takes those of the other members.
+func (h *host) wholeInputs(ctx context.Context) (all []unread.Range, _ error) {
 	topics := slices.Collect(maps.Keys(h.Monitor.Read().Inputs))
 	if len(topics) == 0 {
 		var err error
@@ -48,11 +49,11 @@ func (h *host) wholeInputs(ctx context.Context) (all []stretch, _ error) {
 		}
 	}
 	for _, topic := range topics {
-		stretches, err := h.stretchesOf(ctx, noState{}, topic)
+		ranges, err := unread.OfTopic(ctx, h.Host, noState{}, topic)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, stretches...)
+		all = append(all, ranges...)
 	}
 	return all, nil
 }
@@ -81,8 +82,8 @@ type noState struct{}
 func (noState) Get(string) ([]byte, error)                                   { return nil, nil }
 func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { return }
 
-// awaitGroup waits until the group has passed the records of some stretches. It waits through outages.
-func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
+// awaitGroup waits until the group has passed the records of some ranges. It waits through outages.
+func (h *host) awaitGroup(ctx context.Context, left []unread.Range) error {
 	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
 	for tries := 1; ; tries++ {
 		s := h.Shared.Monitor.Read()
@@ -91,10 +92,10 @@ func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 		}
 		var tps []stream.TopicPartition
 		for _, st := range left {
-			tps = append(tps, st.tp)
+			tps = append(tps, st.In)
 		}
 		var hasAdvanced bool
-		if left, hasAdvanced = advance(left, groupPositions(ctx, &s, tps)); len(left) == 0 {
+		if left, hasAdvanced = unread.Advance(left, groupPositions(ctx, &s, tps)); len(left) == 0 {
 			return nil
 		}
 		if hasAdvanced {
@@ -108,31 +109,31 @@ func (h *host) awaitGroup(ctx context.Context, left []stretch) error {
 			probeAt = time.Now().Add(probeBackoff.After(probes))
 		}
 		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
-			shard := h.family.ofPartition(left[0].tp.Partition).host
+			shard := h.family.ofPartition(left[0].In.Partition).host
 			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
-				ctx.Err(), shard.Shard.Index, shard.Monitor.Read().PlannedOwner, left[0].tp, left[0].from)
+				ctx.Err(), shard.Shard.Index, shard.Monitor.Read().PlannedOwner, left[0].In, left[0].From)
 		}
 	}
 }
 
-// probe reports whether the group will never pass some stretches: they have no committed record, or a shard has been drained.
-func (h *host) probe(ctx context.Context, left []stretch) (isOver bool, _ error) {
-	found := h.checkEmpty(ctx, left)
-	unread, ok := errors.AsType[unreadError](found)
+// probe reports whether the group will never pass some ranges: they have no committed record, or a shard has been drained.
+func (h *host) probe(ctx context.Context, left []unread.Range) (isOver bool, _ error) {
+	found := unread.CheckEmpty(ctx, h.Host, left)
+	record, ok := errors.AsType[unread.Error](found)
 	if !ok {
 		return found == nil, nil
 	}
-	last, err := h.family.ofPartition(unread.In.Partition).host.Source.Last(ctx)
+	last, err := h.family.ofPartition(record.In.Partition).host.Source.Last(ctx)
 	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
 		return false, nil
 	}
 	s := h.Shared.Monitor.Read()
-	offset, isKnown := groupPositions(ctx, &s, []stream.TopicPartition{unread.In})(unread.In) // the drain may have handled it meanwhile
-	return isKnown && offset <= unread.Offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
+	offset, isKnown := groupPositions(ctx, &s, []stream.TopicPartition{record.In})(record.In) // the drain may have handled it meanwhile
+	return isKnown && offset <= record.Offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
 }
 
 // groupPositions fetches the group's offsets. After an error, none is known.
-func groupPositions(ctx context.Context, s *status.Status, tps []stream.TopicPartition) positions {
+func groupPositions(ctx context.Context, s *status.Status, tps []stream.TopicPartition) unread.Positions {
 	var offsets stream.Offsets
 	if s.Member != nil && len(tps) > 0 {
 		offsets, _ = s.Member.Committed(ctx, tps...)

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -85,7 +86,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 
 // eraseInState returns the erasure's number in the checkpoints.
 func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, error) {
-	if err := p.host.checkAllRead(ctx); err != nil && ctx.Err() == nil {
+	if err := unread.CheckAllRead(ctx, p.host.Host); err != nil && ctx.Err() == nil {
 		p.host.Logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
 	}
 	for {

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -109,7 +110,7 @@ func (h *host) endsOf(ctx context.Context, tps []stream.TopicPartition) stream.O
 }
 
 // lagOf returns the number of offsets between the positions and the ends of some partitions, or -1 if it is not known.
-func lagOf(tps []stream.TopicPartition, position positions, ends stream.Offsets) (lag int64) {
+func lagOf(tps []stream.TopicPartition, position unread.Positions, ends stream.Offsets) (lag int64) {
 	for _, tp := range tps {
 		offset, isKnown := position(tp)
 		if !isKnown || ends == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 )
 
@@ -31,7 +32,7 @@ func (g *passive) checkInputs(ctx context.Context, t *term) watermark.Step {
 	}
 	err := errStrictPassive
 	if !h.Config.Strict {
-		err = h.checkAllRead(ctx)
+		err = unread.CheckAllRead(ctx, h.Host)
 	}
 	if err == nil {
 		t.inputs.foreign.Checked = watermark.Stamp{Round: t.inputs.merge.Round, Wall: wall}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -73,7 +74,7 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 	}
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
 	if as.duty == status.None {
-		return p.host.awaitGroup(ctx, []stretch{{tp, receipt.Offset, receipt.Offset + 1}})
+		return p.host.awaitGroup(ctx, []unread.Range{{In: tp, From: receipt.Offset, End: receipt.Offset + 1}})
 	}
 	if p.host.Config.ReadOnly {
 		if err := p.host.learnInput(ctx, receipt.Topic); err != nil {

@@ -168,7 +168,8 @@ var sameLayer = map[string][]string{
 	"tests/crash":             {"internal/tool/offline"},
 
 	"internal/processor": processorParts("cache", "fault", "follower", "form", "instance", "look", "placement", "poll", "spread",
-		"status", "tables", "watermark"),
+		"status", "tables", "unread", "watermark"),
+	"internal/processor/unread":    processorParts("cache", "form", "instance", "poll", "status"),
 	"internal/processor/instance":  processorParts("cache", "fault", "follower", "form", "placement", "poll", "status", "tables"),
 	"internal/processor/status":    processorParts("cache", "fault", "follower", "form", "poll", "tables"),
 	"internal/processor/placement": processorParts("fault"),
