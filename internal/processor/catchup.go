@@ -12,13 +12,14 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // probeBackoff is how long CatchUp waits for a commit, before it looks whether only markers and aborted records are left.
-var probeBackoff = kafka.Backoff{First: 3 * maxBatchAge, Longest: time.Minute}
+var probeBackoff = kafka.Backoff{First: 3 * owner.MaxBatchAge, Longest: time.Minute}
 
 // probePauseFactor is the least wait after such a look, as a multiple of its time. A look fetches input, which must not take much of
 // a slow link from the processor.

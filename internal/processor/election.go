@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -36,14 +35,14 @@ type election struct {
 }
 
 // groupTopics returns the topics to which an instance subscribes.
-func (h *host) groupTopics(p *program) []string {
-	if len(p.inputs) == 0 {
+func (h *host) groupTopics(p *status.Program) []string {
+	if len(p.Inputs) == 0 {
 		return []string{h.Config.LateTopic()} // which stays empty then, so the group has no lag
 	}
-	return slices.Sorted(maps.Keys(p.inputs))
+	return p.Inputs
 }
 
-func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream.RebalanceListener) stream.ConsumerConfig {
+func (h *host) groupConfig(p *status.Program, assignor stream.Assignor, listener stream.RebalanceListener) stream.ConsumerConfig {
 	return stream.ConsumerConfig{
 		Group: h.Config.Name, Topics: h.groupTopics(p), Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
 		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{assignor}, Listener: listener,
@@ -51,7 +50,7 @@ func (h *host) groupConfig(p *program, assignor stream.Assignor, listener stream
 }
 
 // joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
-func joinElection(ctx context.Context, h *host, p *program) (*election, error) {
+func joinElection(ctx context.Context, h *host, p *status.Program) (*election, error) {
 	e := &election{host: h, done: make(chan struct{}), membership: status.NewMembership(nil)}
 	var err error
 	e.membership.Consumer, err = h.Client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.Config.LateTopic()}, e))

@@ -2,18 +2,14 @@ package processor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
-	"github.com/runnelmq/runnel/internal/processor/tables"
-	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,7 +21,7 @@ func (p *Processor) Erase(ctx context.Context, keys []string) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	if _, err := p.awaitTerm(ctx); err != nil {
+	if _, err := p.writer.AwaitTerm(ctx); err != nil {
 		return err
 	}
 	return p.host.erase(ctx, keys, []*Processor{p}, nil)
@@ -37,7 +33,7 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 	ends := map[*Processor]int64{} // later values are new ones
 	for _, p := range own {
 		var err error
-		if erasures[p], err = p.eraseInState(ctx, keys); err == nil {
+		if erasures[p], err = p.writer.Erase(ctx, keys); err == nil {
 			ends[p], err = p.host.Source.End(ctx)
 		}
 		if err != nil {
@@ -84,18 +80,6 @@ func (h *host) erase(ctx context.Context, keys []string, own, others []*Processo
 	return nil
 }
 
-// eraseInState returns the erasure's number in the checkpoints.
-func (p *Processor) eraseInState(ctx context.Context, keys []string) (int64, error) {
-	if err := unread.CheckAllRead(ctx, p.host.Host); err != nil && ctx.Err() == nil {
-		p.host.Logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
-	}
-	for {
-		if erasure, err := p.commitErasure(ctx, keys); !errors.Is(err, errKeptBehind) {
-			return erasure, err
-		}
-	}
-}
-
 // checkErased returns NotOwner if the shard of another instance has not erased these keys, or has one of them again. Its
 // caches can have old values of a key that the log no longer has.
 func (p *Processor) checkErased(ctx context.Context, keys []string) error {
@@ -122,68 +106,6 @@ func (p *Processor) checkErased(ctx context.Context, keys []string) error {
 		return p.host.NotOwner()
 	}
 	return err
-}
-
-var errKeptBehind = errors.New("the keys were not erased from a cache that is kept aside")
-
-// commitErasure deletes keys in the kept caches, and then in the state. It returns the erasure's number in the checkpoints. After
-// errKeptBehind it must be called again, or a kept cache would be deleted for having missed the erasure.
-func (p *Processor) commitErasure(ctx context.Context, keys []string) (erasure int64, _ error) {
-	kept := p.host.Monitor.Read().Kept
-	if kept == nil {
-		return 0, fmt.Errorf("%w: the processor has stopped", stream.ErrClosed)
-	}
-	taken := kept.Taken()
-	erasedAt := p.host.Source.Wall()
-	hasKept := kept.Path() != ""
-	if hasKept {
-		err := p.erasing.LockWithin(ctx)
-		if err != nil {
-			return 0, err
-		}
-		defer p.erasing.Unlock()
-		if erasedAt, err = kept.Erase(ctx, keys, p.host.eraseSome); err != nil {
-			return 0, err
-		}
-	}
-
-	for left := keys; len(left) > 0; {
-		var done int
-		if err := p.Update(ctx, func(_ context.Context, c *Call) error {
-			next := c.term.checkpoint.NextErasedAt(erasedAt)
-			isDatedEarlier := hasKept && erasedAt < next // the state's first commit has come in between
-			if kept.Taken() != taken || isDatedEarlier {
-				return errKeptBehind
-			}
-			done = c.Erase(left, min(form.MaxBatchBytes, p.host.txnSize.Limit()))
-			c.isErasing = true
-			if done == len(left) {
-				c.erasedAt = next
-			}
-			if done == len(left) && p.host.Shard.IsOfMany() && c.Reading.Err() == nil {
-				c.term.checkpoint.TagErasure(form.ErasureTag(keys))
-			}
-			erasure = c.term.checkpoint.Erasures + 1
-			return nil
-		}); err != nil {
-			return 0, err
-		}
-		left = left[done:]
-	}
-	return erasure, nil
-}
-
-// eraseSome is a follower.Eraser, for a cache that no term works on.
-func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cache.Batch, form.Digest, []string, error) {
-	state, err := tables.New(&newProgram(h).schema, c, digest)
-	if err != nil {
-		return nil, digest, keys, err
-	}
-	defer state.Rest()
-	call := state.Begin(form.None, form.None)
-	done := call.Erase(keys, form.MaxBatchBytes)
-	changes, after := state.Seal().Records(digest)
-	return changes, after, keys[done:], call.Reading.Err()
 }
 
 // countValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.

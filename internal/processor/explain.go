@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -32,7 +33,7 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	case s.IsLoading() && s.IsOwner:
 		add("%s is loading its state or its lookups", name)
 	}
-	if err := p.host.errClockAhead(s.Checkpoint.Clock, p.host.Wall()); err != nil {
+	if err := owner.CheckClock(p.host.Host, s.Checkpoint.Clock, p.host.Wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.Stuck; st.Name != "" {

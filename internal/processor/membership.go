@@ -29,7 +29,7 @@ const (
 type member struct {
 	family  *Shards
 	host    *host
-	program *program
+	program *status.Program
 	topics  []string
 	self    spread.Instance
 
@@ -44,7 +44,7 @@ type member struct {
 	}
 }
 
-func newMember(family *Shards, p *program) *member {
+func newMember(family *Shards, p *status.Program) *member {
 	h := family.whole.host
 	m := &member{family: family, host: h, program: p, topics: h.groupTopics(p)}
 	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.Config.Address)}
@@ -54,7 +54,7 @@ func newMember(family *Shards, p *program) *member {
 
 // run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
 func (m *member) run(outer context.Context) error {
-	if err := m.host.PrepareTopics(outer, m.program.outline()); err != nil {
+	if err := m.host.PrepareTopics(outer, m.program); err != nil {
 		return err
 	}
 	consumer, err := m.host.Client.NewConsumer(outer, m.host.groupConfig(m.program, m, m))
@@ -106,7 +106,7 @@ func (m *member) reportWarmth(ctx context.Context) {
 
 // survey returns the instance's report, and whether it is loading a shard. It needs mu.
 func (m *member) survey() (r spread.Report, isLoading bool) {
-	r = spread.Report{Instance: m.self, HasInputs: len(m.program.inputs) > 0, HasHandlers: m.program.hasHandlers()}
+	r = spread.Report{Instance: m.self, HasInputs: len(m.program.Inputs) > 0, HasHandlers: m.program.HasHandlers()}
 	m.mu.plan.Repeat(&r)
 	for i, p := range m.family.shards {
 		s := p.host.Monitor.Read()

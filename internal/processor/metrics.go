@@ -3,12 +3,12 @@ package processor
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
@@ -38,7 +38,7 @@ func (p *Processor) metricsOf(s *status.Status) stream.ProcessorMetrics {
 		Stuck: s.Stuck.Name, StuckSince: s.Stuck.Since, StuckErr: s.Stuck.Cause,
 		StuckIn: s.Stuck.Record.In, StuckOffset: s.Stuck.Record.Offset,
 		Holding: slices.Concat(s.HeldInputs, s.HeldLookups), Unhandled: slices.Clone(s.Unhandled),
-		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, p.host.errClockAhead(s.Checkpoint.Clock, p.host.Wall())),
+		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, owner.CheckClock(p.host.Host, s.Checkpoint.Clock, p.host.Wall())),
 	}
 	for _, tp := range s.Awaited {
 		if !slices.Contains(s.HeldInputs, tp) {
@@ -145,28 +145,4 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 		err = fmt.Errorf("it has not applied its last commit: %v", err)
 	}
 	return settled, err
-}
-
-var errSomethingDue = errors.New("a window, a timer or a key's expiry is due")
-
-// Settle waits for the commit of all calls so far. It returns an error if something is due, or will be once the owner has seen Idle pass.
-func (t *term) Settle(ctx context.Context) error {
-	if err := t.mu.LockWithin(ctx); err != nil {
-		return err
-	}
-	reach := t.inputs.merge.SettlesAt(t.host.Wall())
-	_, first, err := t.state.Next(!t.clock.AwaitsFirstRecord())
-	isUnannounced := t.checkpoint.Number == 0 || (len(t.inputs.moved) > 0 && !t.open.hasWork)
-	b := t.newestBatch()
-	t.unlock()
-
-	switch {
-	case err != nil:
-		return err
-	case first.At <= reach:
-		return errSomethingDue
-	case isUnannounced && b == nil:
-		return errors.New("it has not committed yet")
-	}
-	return t.awaitBatch(ctx, b)
 }

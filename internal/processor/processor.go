@@ -5,22 +5,21 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Processor is state.Processor.
 type Processor struct {
-	host *host
-	// erasing lets one Erase run at a time while a cache is kept aside, which must get the erasures in the order of their commits.
-	erasing chans.Mutex
-	mu      struct {
+	host   *host
+	writer *owner.Writer
+	mu     struct {
 		sync.Mutex
-		program   *program // for the next call of Run
+		program   *owner.Program // for the next call of Run
 		mistakes  []error
 		isRunning bool
 	}
@@ -38,8 +37,8 @@ func New(c stream.Client, config Config) *Processor {
 }
 
 func newProcessor(h *host) *Processor {
-	p := &Processor{host: h, erasing: make(chans.Mutex, 1)}
-	p.mu.program = newProgram(p.host)
+	p := &Processor{host: h, writer: owner.NewWriter(h.Host)}
+	p.mu.program = owner.NewProgram(h.Host)
 	return p
 }
 
@@ -87,8 +86,8 @@ func (p *Processor) beginRun() (*run, error) {
 		return nil, err
 	}
 	p.mu.isRunning = true
-	r := &run{host: p.host, program: p.mu.program.clone(), outputs: expectedOutputs{}}
-	p.host.Monitor.BeginRun(r.program.outline())
+	r := &run{host: p.host, program: p.mu.program.Clone(), writer: p.writer}
+	p.host.Monitor.BeginRun(r.program.Outline())
 	return r, nil
 }
 
@@ -97,4 +96,12 @@ func (p *Processor) endRun(err error) {
 	defer p.mu.Unlock()
 	p.mu.isRunning = false
 	p.host.Monitor.EndRun(err)
+}
+
+// Update is state.Processor.Update.
+func (p *Processor) Update(ctx context.Context, fn func(context.Context, *owner.Call) error) error {
+	if err := p.host.checkWriter(ctx, "Update"); err != nil {
+		return err
+	}
+	return p.writer.Update(ctx, fn)
 }

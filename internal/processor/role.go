@@ -81,7 +81,7 @@ func (r *run) own(ctx context.Context, as *status.Role) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	err := r.newOwner(as.Membership).runTerms(ctx)
+	err := r.terms.Serve(ctx, as.Membership)
 	if errors.Is(err, fault.ErrNotOwner) && chans.Sleep(ctx, instance.RetryBackoff.First) { // or the two would keep fencing each other
 		r.host.Logger.Info("another instance has written to the shard, so the group is asked for its owner", "cause", err)
 		as.Resign()

@@ -6,18 +6,18 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/poll"
-	"github.com/runnelmq/runnel/internal/processor/status"
 )
 
 // run is one call of Run. Only that goroutine, or the committer in its place, uses it.
 type run struct {
 	host     *host
-	program  *program
+	program  *owner.Program
 	store    *follower.Store
 	follower *follower.Follower
-	outputs  expectedOutputs
-	wallWait wallWait
+	writer   *owner.Writer
+	terms    *owner.Run
 }
 
 // serve opens the caches, and takes part in elections, or only follows the state, until outer ends or an error is permanent.
@@ -34,8 +34,8 @@ func (r *run) serve(outer context.Context) error {
 	ctx, stop := context.WithCancelCause(outer)
 	defer r.openStore(ctx, dir)()
 	defer stop(nil)
-	if r.program.hasLookups() {
-		background.Go(func() { stop(r.host.FollowLookups(ctx, r.program.outline(), dir)) })
+	if r.program.Outline().HasLookups() {
+		background.Go(func() { stop(r.host.FollowLookups(ctx, r.program.Outline(), dir)) })
 	}
 
 	work := r.runElection
@@ -50,6 +50,7 @@ func (r *run) serve(outer context.Context) error {
 func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStore func()) {
 	r.store = follower.NewStore(r.host.Source, dir)
 	r.follower = follower.New(r.store)
+	r.terms = r.writer.NewRun(r.program, r.store, r.follower)
 	hasFiles := r.host.Shard.IsOfMany() && r.store.HasFiles()
 	r.host.Monitor.OpenStore(r.store.Kept, hasFiles)
 	var purging sync.WaitGroup
@@ -62,19 +63,12 @@ func (r *run) openStore(ctx context.Context, dir *follower.Directory) (closeStor
 	}
 }
 
-func (r *run) newOwner(m status.Membership) *owner {
-	return &owner{
-		host: r.host, program: r.program, store: r.store, follower: r.follower, membership: m, outputs: r.outputs, wallWait: &r.wallWait,
-		failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
-	}
-}
-
 // runElection takes part in one election, until the instance has lost its place in the group or cannot continue as the owner.
 func (r *run) runElection(outer context.Context) error {
-	if err := r.host.PrepareTopics(outer, r.program.outline()); err != nil {
+	if err := r.host.PrepareTopics(outer, r.program.Outline()); err != nil {
 		return err
 	}
-	e, err := joinElection(outer, r.host, r.program)
+	e, err := joinElection(outer, r.host, r.program.Outline())
 	if err != nil {
 		return err
 	}
@@ -86,7 +80,7 @@ func (r *run) runElection(outer context.Context) error {
 	defer stopStanding()
 	err = r.host.Retry(untilWon, r.host.Monitor.SetFailure, r.follower.StandBy)
 	if ctx.Err() == nil && e.won.Err() != nil {
-		err = r.newOwner(e.membership).runTerms(ctx)
+		err = r.terms.Serve(ctx, e.membership)
 	}
 	if e.ctx.Err() != nil {
 		return context.Cause(e.ctx)

@@ -78,7 +78,7 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 	}
 	h := whole.host
 	whole.program = runs[0].program
-	h.Monitor.BeginRun(whole.program.outline())
+	h.Monitor.BeginRun(whole.program.Outline())
 	dir, err := h.OpenDirectory(outer)
 	if err != nil {
 		return err
@@ -99,11 +99,11 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 			stop(r.host.About(r.playRoles(ctx)))
 		})
 	}
-	if whole.program.hasLookups() {
-		running.Go(func() { stop(h.FollowLookups(ctx, whole.program.outline(), dir)) })
+	if whole.program.Outline().HasLookups() {
+		running.Go(func() { stop(h.FollowLookups(ctx, whole.program.Outline(), dir)) })
 	}
 	if !h.Config.ReadOnly {
-		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, newMember(s, whole.program).run))
+		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, newMember(s, whole.program.Outline()).run))
 	}
 	running.Wait()
 	return cmp.Or(outer.Err(), first())
@@ -116,7 +116,7 @@ func (s *Shards) beginRuns() (runs []*run, _ error) {
 			return nil, err
 		}
 		runs = append(runs, r)
-		if !r.program.readsSameAs(runs[0].program) {
+		if !r.program.ReadsSameAs(runs[0].program) {
 			return nil, fault.Invalid("shard %d has other inputs or lookups than shard 0; register them in the function that NewShards calls",
 				p.host.Shard.Index)
 		}

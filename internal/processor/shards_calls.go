@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/processor/watermark"
@@ -73,7 +74,7 @@ func (s *Shards) byOwner(ctx context.Context, method string) (own, others []*Pro
 		return nil, nil, err
 	}
 	for _, p := range s.shards {
-		switch _, err := p.awaitTerm(ctx); err.(type) {
+		switch _, err := p.writer.AwaitTerm(ctx); err.(type) {
 		case nil:
 			own = append(own, p)
 		case fault.NotOwner:
@@ -115,7 +116,7 @@ func drainTogether(ctx context.Context, shards []*Processor) error {
 		if err := p.awaitHandlers(ctx); err != nil {
 			return err
 		}
-		defer p.host.drains.add(watermark.Complete)()
+		defer p.writer.RequestDrain(watermark.Complete)()
 	}
 	commits := func() (sum int64) {
 		for _, p := range shards {
@@ -124,7 +125,7 @@ func drainTogether(ctx context.Context, shards []*Processor) error {
 		return sum
 	}
 	catchUp := func(p *Processor, ctx context.Context) error { return p.withReason(ctx, p.host.catchUp(ctx, true)) }
-	for before, rounds := int64(-1), 0; before != commits() && rounds < maxGenerations; rounds++ {
+	for before, rounds := int64(-1), 0; before != commits() && rounds < owner.MaxGenerations; rounds++ {
 		before = commits()
 		if err := together(ctx, shards, catchUp); err != nil {
 			return err

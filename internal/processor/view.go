@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/look"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -97,7 +98,7 @@ func (v *view) open(h *host, s *status.Status) bool {
 		all = mergedState{v.states, cache.NewMerge(v.states)}
 	}
 	v.reading = tables.NewReading(s.Program.Schema, all, v.lookups)
-	v.reading.HidesExpired = s.IsOwner && h.hidesExpired(s.Program.HasHandlers())
+	v.reading.HidesExpired = s.IsOwner && owner.HidesExpired(h.Host, s.Program.HasHandlers())
 	return true
 }
 

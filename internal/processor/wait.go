@@ -81,8 +81,8 @@ func (p *Processor) wait(ctx context.Context, receipt stream.Receipt, as *role) 
 			return p.explainToReader(ctx, err)
 		}
 	}
-	p.host.waits.Add(1)
-	defer p.host.waits.Add(-1)
+	p.writer.BeginWait()
+	defer p.writer.EndWait()
 	isHandled := false
 	err = p.host.Monitor.Await(ctx, func(s *status.Status) bool {
 		offset, isKnown := s.Position(tp)

@@ -10,10 +10,10 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -73,7 +73,7 @@ func (s store[V]) marshal(in *instance.Instance, dst []byte, value V) ([]byte, e
 }
 
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
-func (s store[V]) encode(c *processor.Call, value V) ([]byte, bool) {
+func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
 	encoded, err := s.marshal(c.Instance(), c.Scratch(), value)
 	if err != nil {
 		c.FailEncoding(s.noun, s.name, err)

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/instance"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -52,9 +52,9 @@ type Joined[L, R any] struct {
 
 // JoinSide takes the values of one side of a Join. Get it from Join.Handle.
 type JoinSide[V any] struct {
-	owner *instance.Instance
+	instance *instance.Instance
 	// These are functions, so that the generic methods behind them are not compiled again in the packages of users.
-	encode func(c *processor.Call, value V) ([]byte, bool)
+	encode func(c *owner.Call, value V) ([]byte, bool)
 	add    func(ctx context.Context, tx *Tx, key string, value joinValue) error
 }
 
@@ -72,9 +72,9 @@ func (j Join[L, R]) Handle(
 	}
 	lefts := store[L]{"the left side of join", j.Name, j.LeftCodec}
 	rights := store[R]{"the right side of join", j.Name, j.RightCodec}
-	owner := p.inner.Instance()
-	p.inner.Refuse(lefts.check(owner))
-	p.inner.Refuse(rights.check(owner))
+	in := p.inner.Instance()
+	p.inner.Refuse(lefts.check(in))
+	p.inner.Refuse(rights.check(in))
 
 	inner := newJoin(p, j.Name, j.Within, j.Grace)
 	inner.left.reportsUnpaired = j.UnpairedLeft
@@ -95,7 +95,7 @@ func (j Join[L, R]) Handle(
 		return usercode.SafeError(fn(ctx, tx, joined))
 	}
 	inner.handleTimers()
-	return JoinSide[L]{owner, lefts.encode, inner.left.add}, JoinSide[R]{owner, rights.encode, inner.right.add}
+	return JoinSide[L]{in, lefts.encode, inner.left.add}, JoinSide[R]{in, rights.encode, inner.right.add}
 }
 
 func checkJoin(name string, within, grace time.Duration, hasHandler bool) error {
@@ -121,7 +121,7 @@ func checkJoin(name string, within, grace time.Duration, hasHandler bool) error 
 // been reported as unpaired. Its record is counted as late, and copied to the topic <Name>.late. Outside the handler of an Input, the
 // call fails with ErrLate instead.
 func (s JoinSide[V]) Add(ctx context.Context, tx *Tx, key string, at time.Time, value V) error {
-	if s.owner != tx.call.Instance() {
+	if s.instance != tx.call.Instance() {
 		tx.reading().Fail(fault.Invalid("a JoinSide must come from a call of Join.Handle for this processor"))
 		return tx.Err()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -167,7 +168,7 @@ func (p *Processor) Update(ctx context.Context, fn func(ctx context.Context, tx 
 	if fn == nil {
 		return errNilFunction
 	}
-	return publicError(p.inner.Update(usercode.OrBackground(ctx), func(ctx context.Context, c *processor.Call) error {
+	return publicError(p.inner.Update(usercode.OrBackground(ctx), func(ctx context.Context, c *owner.Call) error {
 		return usercode.SafeError(fn(ctx, &Tx{c}))
 	}))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
@@ -18,7 +19,7 @@ import (
 // callCounter is a decoded record whose handler only counts.
 type callCounter struct{ atomic.Int64 }
 
-func (c *callCounter) Handle(context.Context, *processor.Call) error {
+func (c *callCounter) Handle(context.Context, *owner.Call) error {
 	c.Add(1)
 	return nil
 }
@@ -35,12 +36,12 @@ func TestPanicWhileDecodingAhead(t *testing.T) {
 		var first sync.Once
 		panicking := make(chan struct{})
 		p := processor.New(e, processor.Config{Name: "p", Idle: time.Minute, Logger: new(kit.Log).Logger()})
-		p.HandleInput("in", processor.Input{
-			Prepare: func(*stream.Record) processor.Decoded {
+		p.HandleInput("in", owner.Input{
+			Prepare: func(*stream.Record) owner.Decoded {
 				first.Do(func() { close(panicking) })
 				panic("in the decoder")
 			},
-			Decode: func(r *stream.Record, _ processor.Decoded) (processor.Decoded, time.Time, error) {
+			Decode: func(r *stream.Record, _ owner.Decoded) (owner.Decoded, time.Time, error) {
 				if r.Offset == 10 { // the loop must not overtake the second core
 					<-panicking
 				}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -65,7 +65,7 @@ func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due 
 	}
 	p.inner.Refuse(t.store().check(p.inner.Instance()))
 	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name, Grace: t.Grace}
-	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
+	p.inner.HandleDue(handled, func(ctx context.Context, c *owner.Call, due tables.Due) error {
 		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)
 		if !ok {
 			return nil // the call has failed

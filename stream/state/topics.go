@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -61,9 +61,9 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))
 		return
 	}
-	input := processor.Input{HasTime: in.Time != nil, MaxDelay: in.MaxDelay, Misplaced: processor.Misplaced(in.Misplaced), Keyless: in.Keyless}
+	input := owner.Input{HasTime: in.Time != nil, MaxDelay: in.MaxDelay, Misplaced: owner.Misplaced(in.Misplaced), Keyless: in.Keyless}
 	if isJSON(in.Codec) && fastjson.IsPlain(reflect.TypeFor[V]()) {
-		input.Prepare = func(raw *stream.Record) processor.Decoded {
+		input.Prepare = func(raw *stream.Record) owner.Decoded {
 			d := new(decoded[V])
 			if !fastjson.Unmarshal(raw.Value, &d.value) {
 				return nil
@@ -72,7 +72,7 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 		}
 	}
 	mayHaveInterface := input.Prepare == nil
-	input.Decode = func(raw *stream.Record, prepared processor.Decoded) (processor.Decoded, time.Time, error) {
+	input.Decode = func(raw *stream.Record, prepared owner.Decoded) (owner.Decoded, time.Time, error) {
 		d, err := in.decode(raw, prepared)
 		if mayHaveInterface && err == nil {
 			store[V]{"input", in.Topic, in.Codec}.audit(p.inner.Instance().Audit(), raw.Value)
@@ -85,7 +85,7 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 }
 
 // decode returns a record's value and time.
-func (in Input[V]) decode(raw *stream.Record, prepared processor.Decoded) (_ *decoded[V], err error) {
+func (in Input[V]) decode(raw *stream.Record, prepared owner.Decoded) (_ *decoded[V], err error) {
 	if raw.Value == nil {
 		return new(decoded[V]), nil
 	}
@@ -109,7 +109,7 @@ type decoded[V any] struct {
 	handle func(context.Context, *Tx, Record[V]) error
 }
 
-func (d *decoded[V]) Handle(ctx context.Context, c *processor.Call) error {
+func (d *decoded[V]) Handle(ctx context.Context, c *owner.Call) error {
 	raw := d.raw
 	r := Record[V]{
 		Key: string(raw.Key), Value: d.value, IsTombstone: raw.Value == nil, Time: d.at,

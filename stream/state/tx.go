@@ -3,7 +3,7 @@ package state
 import (
 	"time"
 
-	"github.com/runnelmq/runnel/internal/processor"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -30,7 +30,7 @@ func (v *View) reading() *tables.Reading { return v.inner }
 
 // Tx is one call of a handler or of Update. It sees its own changes and those of all earlier calls. It is valid until its function
 // returns, and is not for concurrent use.
-type Tx struct{ call *processor.Call }
+type Tx struct{ call *owner.Call }
 
 func (tx *Tx) reading() *tables.Reading { return &tx.call.Reading }
 

@@ -5,8 +5,8 @@ import (
 	"iter"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -138,7 +138,7 @@ func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool)
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
 	p.inner.Refuse(w.store().check(p.inner.Instance()))
 	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner()}
-	p.inner.HandleDue(handled, func(ctx context.Context, c *processor.Call, due tables.Due) error {
+	p.inner.HandleDue(handled, func(ctx context.Context, c *owner.Call, due tables.Due) error {
 		if fn == nil {
 			return nil
 		}

@@ -210,7 +210,7 @@ func (c call) isInProcessor() bool {
 	for more := true; more; {
 		var f runtime.Frame
 		f, more = frames.Next()
-		name := strings.TrimPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor.")
+		name := strings.TrimPrefix(f.Function, "github.com/runnelmq/runnel/internal/processor/owner.")
 		if name == "(*loop).callHandler" || name == "(*term).update" {
 			return true
 		}
@@ -220,7 +220,9 @@ func (c call) isInProcessor() bool {
 
 var libraryPackages = []string{
 	"stream", "stream/job", "stream/state", "stream/streamtest", "internal/test/history", "runtime", "sync",
-	"internal/processor", "internal/processor/follower", "internal/processor/poll", "internal/processor/tables",
+	"internal/processor", "internal/processor/task", "internal/processor/election", "internal/processor/owner",
+	"internal/processor/unread", "internal/processor/instance", "internal/processor/status",
+	"internal/processor/follower", "internal/processor/poll", "internal/processor/tables",
 }
 
 // inLibrary reports whether a function is Runnel's or the runtime's, and so not the program's.
