@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/processor/election"
 	"github.com/runnelmq/runnel/internal/processor/follower"
 	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -68,22 +69,22 @@ func (r *run) runElection(outer context.Context) error {
 	if err := r.host.PrepareTopics(outer, r.program.Outline()); err != nil {
 		return err
 	}
-	e, err := joinElection(outer, r.host, r.program.Outline())
+	e, err := election.Join(outer, r.host.Host, r.program.Outline())
 	if err != nil {
 		return err
 	}
-	defer e.leave()
-	ctx, stop := poll.EndingWith(outer, e.ctx)
+	defer e.Leave()
+	ctx, stop := poll.EndingWith(outer, e.Context())
 	defer stop()
 
-	untilWon, stopStanding := poll.EndingWith(ctx, e.won)
+	untilWon, stopStanding := poll.EndingWith(ctx, e.Won())
 	defer stopStanding()
 	err = r.host.Retry(untilWon, r.host.Monitor.SetFailure, r.follower.StandBy)
-	if ctx.Err() == nil && e.won.Err() != nil {
-		err = r.terms.Serve(ctx, e.membership)
+	if ctx.Err() == nil && e.Won().Err() != nil {
+		err = r.terms.Serve(ctx, e.Membership())
 	}
-	if e.ctx.Err() != nil {
-		return context.Cause(e.ctx)
+	if e.Context().Err() != nil {
+		return context.Cause(e.Context())
 	}
 	return err
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/processor/election"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/stream"
@@ -54,7 +56,7 @@ func (s *Shards) IndexOf(key string) int {
 }
 
 func (s *Shards) ofPartition(partition int32) *Processor {
-	return s.shards[int(max(partition, 0))%len(s.shards)]
+	return s.shards[form.ShardOf(partition, len(s.shards))]
 }
 
 // Run is state.Shards.Run.
@@ -103,7 +105,11 @@ func (s *Shards) serve(outer context.Context, whole *run) (err error) {
 		running.Go(func() { stop(h.FollowLookups(ctx, whole.program.Outline(), dir)) })
 	}
 	if !h.Config.ReadOnly {
-		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, newMember(s, whole.program.Outline()).run))
+		var hosts []*instance.Host
+		for _, p := range s.shards {
+			hosts = append(hosts, p.host.Host)
+		}
+		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, election.NewMember(h.Instance, hosts, whole.program.Outline()).Run))
 	}
 	running.Wait()
 	return cmp.Or(outer.Err(), first())

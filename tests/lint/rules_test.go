@@ -167,8 +167,9 @@ var sameLayer = map[string][]string{
 	"internal/copies/replica": {"internal/copies/backup"},
 	"tests/crash":             {"internal/tool/offline"},
 
-	"internal/processor": processorParts("cache", "fault", "follower", "form", "instance", "look", "owner", "placement", "poll",
-		"spread", "status", "tables", "unread", "watermark"),
+	"internal/processor": processorParts("cache", "election", "fault", "follower", "form", "instance", "look", "owner",
+		"placement", "poll", "status", "tables", "unread", "watermark"),
+	"internal/processor/election": processorParts("fault", "form", "instance", "poll", "spread", "status"),
 	"internal/processor/owner": processorParts("cache", "fault", "follower", "form", "instance", "poll", "status", "tables",
 		"unread", "watermark"),
 	"internal/processor/unread":    processorParts("cache", "form", "instance", "poll", "status"),

@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// MaxShards is state.MaxShards.
+// MaxShards is the most shards that a processor can have.
 const MaxShards = 1024
 
 // Shard is one of the shards of a processor. A processor without shards counts as shard 0 of 1, and so does the zero value.
@@ -36,8 +36,11 @@ func (s Shard) Partitions(topic string, count int) (tps []kafka.TopicPartition) 
 	return tps
 }
 
+// ShardOf returns the number of the shard that reads a partition, out of count shards. A negative partition counts as 0.
+func ShardOf(partition int32, count int) int { return int(max(partition, 0)) % count }
+
 // Suffix ends the shard's transactional id and the names of its caches. Shard 0 has none, so after a split it fences the writer of the
-// whole, and replaces that one's cache.
+// state before, and replaces that one's cache.
 func (s Shard) Suffix() string {
 	if s.Index == 0 {
 		return ""

@@ -1,4 +1,4 @@
-package processor
+package election
 
 import (
 	"maps"
@@ -10,15 +10,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file makes a membership the assignor of its consumer, which carries the reports and the plans of package spread.
+// This file makes a Member the assignor of its consumer, which carries the reports and the plans of package spread.
 
-var _ group.Planner = (*member)(nil)
+var _ group.Planner = (*Member)(nil)
 
-func (m *member) Name() string      { return kafka.ShardsAssignor }
-func (m *member) Cooperative() bool { return true }
+func (m *Member) Name() string      { return kafka.ShardsAssignor }
+func (m *Member) Cooperative() bool { return true }
 
 // Assign gives the owner of each shard the shard's partitions, in the topics that this owner reads.
-func (m *member) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
+func (m *Member) Assign(members []stream.GroupMember, partitions map[string]int32) map[string][]stream.TopicPartition {
 	var converted []group.Member
 	for _, member := range members {
 		converted = append(converted, group.Member(member))
@@ -28,21 +28,21 @@ func (m *member) Assign(members []stream.GroupMember, partitions map[string]int3
 	for i, crew := range plan.Shards {
 		owner := byInstance[plan.Instances[crew.Owner].ID]
 		for _, topic := range owner.Topics {
-			tps := m.family.shards[i].host.Shard.Partitions(topic, int(partitions[topic]))
+			tps := m.shards[i].Shard.Partitions(topic, int(partitions[topic]))
 			assignment[owner.ID] = append(assignment[owner.ID], tps...)
 		}
 	}
 	return assignment
 }
 
-func (m *member) Plan(members []group.Member) []byte {
+func (m *Member) Plan(members []group.Member) []byte {
 	plan, _ := m.makePlan(members)
 	return plan.Encode()
 }
 
 // makePlan leaves out a member without a report. If an instance has joined again while the group still has its old member, only one of
 // the two counts, until the old one's session ends.
-func (m *member) makePlan(members []group.Member) (_ spread.Plan, byInstance map[string]group.Member) {
+func (m *Member) makePlan(members []group.Member) (_ spread.Plan, byInstance map[string]group.Member) {
 	byInstance = map[string]group.Member{}
 	reports := map[string]spread.Member{}
 	for _, member := range members {
@@ -51,16 +51,16 @@ func (m *member) makePlan(members []group.Member) (_ spread.Plan, byInstance map
 			reports[r.ID] = spread.Member{Report: r, Generation: member.Generation}
 		}
 	}
-	return spread.Make(slices.Collect(maps.Values(reports)), len(m.family.shards)), byInstance
+	return spread.Make(slices.Collect(maps.Values(reports)), len(m.shards)), byInstance
 }
 
-func (m *member) Attach(rebalance func()) {
+func (m *Member) Attach(rebalance func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.rebalance = rebalance
 }
 
-func (m *member) Report() []byte {
+func (m *Member) Report() []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	report, _ := m.survey()
@@ -69,11 +69,11 @@ func (m *member) Report() []byte {
 }
 
 // Follow keeps the last plan if the new one is of no use. An engine can also show a new member a plan from before its join.
-func (m *member) Follow(encoded []byte) {
+func (m *Member) Follow(encoded []byte) {
 	if len(encoded) == 0 {
 		return
 	}
-	plan, err := spread.ParsePlan(encoded, len(m.family.shards))
+	plan, err := spread.ParsePlan(encoded, len(m.shards))
 	m.host.Monitor.SetGroupFailure(err)
 	if plan.IndexOf(m.self.ID) != spread.NoInstance {
 		m.change(func() {

@@ -1,4 +1,4 @@
-package processor
+package election
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/spread"
 	"github.com/runnelmq/runnel/internal/processor/status"
@@ -22,13 +24,13 @@ const (
 	handoverPatience = 5 * time.Second
 )
 
-// membership is an instance's place in the group of a processor with shards. It gives each shard its role. An instance owns a shard
+// Member is an instance's place in the group of a processor with shards. It gives each shard its role. An instance owns a shard
 // while the plan says so, and the group has given it the shard's partitions. The group withholds those until the last owner has stopped.
 //
 // It is the listener of its consumer, and its assignor (assignor.go).
-type member struct {
-	family  *Shards
-	host    *host
+type Member struct {
+	host    *instance.Host
+	shards  []*instance.Host
 	program *status.Program
 	topics  []string
 	self    spread.Instance
@@ -44,22 +46,23 @@ type member struct {
 	}
 }
 
-func newMember(family *Shards, p *status.Program) *member {
-	h := family.whole.host
-	m := &member{family: family, host: h, program: p, topics: h.groupTopics(p)}
+// NewMember returns the member for the shards of an instance, which does nothing before Run.
+func NewMember(in *instance.Instance, shards []*instance.Host, p *status.Program) *Member {
+	h := in.Shared
+	m := &Member{host: h, shards: shards, program: p, topics: groupTopics(h, p)}
 	m.self = spread.Instance{ID: strconv.FormatUint(rand.Uint64(), 36), Address: []byte(h.Config.Address)}
 	m.mu.partitions = map[stream.TopicPartition]bool{}
 	return m
 }
 
-// run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
-func (m *member) run(outer context.Context) error {
+// Run stays in the group until outer ends or the consumer fails. The consumer outlasts outer, for the last commits.
+func (m *Member) Run(outer context.Context) error {
 	if err := m.host.PrepareTopics(outer, m.program); err != nil {
 		return err
 	}
-	consumer, err := m.host.Client.NewConsumer(outer, m.host.groupConfig(m.program, m, m))
+	consumer, err := m.host.Client.NewConsumer(outer, groupConfig(m.host, m.program, m, m))
 	if err != nil {
-		return m.host.explainGroup(err)
+		return explainGroup(m.host, err)
 	}
 	defer poll.Close(consumer)
 	m.change(func() { m.mu.consumer = consumer })
@@ -70,19 +73,19 @@ func (m *member) run(outer context.Context) error {
 	defer background.Wait()
 	polling, stopPolling := context.WithCancelCause(context.WithoutCancel(outer))
 	defer stopPolling(nil)
-	background.Go(func() { stopPolling(m.host.explainGroup(stayInGroup(polling, consumer))) })
+	background.Go(func() { stopPolling(explainGroup(m.host, stayInGroup(polling, consumer))) })
 
 	ctx, stop := poll.EndingWith(outer, polling)
 	defer stop()
 	m.reportWarmth(ctx)
 	m.change(func() { m.mu.consumer = nil })
 	defer time.AfterFunc(time.Second, m.askForRebalance).Stop() // the shards that have stopped are cold, and need not wait for a slow one
-	m.awaitLastCommits(m.family.shards, poll.StopTimeout)
+	m.awaitLastCommits(m.shards, poll.StopTimeout)
 	return context.Cause(ctx)
 }
 
 // reportWarmth asks for a rebalance whenever the warm shards are not those of the last report, until ctx ends.
-func (m *member) reportWarmth(ctx context.Context) {
+func (m *Member) reportWarmth(ctx context.Context) {
 	var deadline time.Time // zero: there is nothing to report
 	for wait := poll.LongestWait; chans.SleepUnless(ctx, wait, m.host.Monitor.WarmthChanged()); {
 		m.mu.Lock()
@@ -105,11 +108,11 @@ func (m *member) reportWarmth(ctx context.Context) {
 }
 
 // survey returns the instance's report, and whether it is loading a shard. It needs mu.
-func (m *member) survey() (r spread.Report, isLoading bool) {
+func (m *Member) survey() (r spread.Report, isLoading bool) {
 	r = spread.Report{Instance: m.self, HasInputs: len(m.program.Inputs) > 0, HasHandlers: m.program.HasHandlers()}
 	m.mu.plan.Repeat(&r)
-	for i, p := range m.family.shards {
-		s := p.host.Monitor.Read()
+	for i, shard := range m.shards {
+		s := shard.Monitor.Read()
 		isWanted := s.Role != nil && !s.IsElsewhere()
 		if s.HasFiles {
 			r.Cached = append(r.Cached, i)
@@ -123,7 +126,7 @@ func (m *member) survey() (r spread.Report, isLoading bool) {
 }
 
 // change calls fn with mu held, and then gives each shard the role that follows.
-func (m *member) change(fn func()) {
+func (m *Member) change(fn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn()
@@ -135,7 +138,7 @@ func (m *member) change(fn func()) {
 			copies++
 		}
 	}
-	m.family.shards[0].host.Source.Budget.Divide(copies)
+	m.shards[0].Source.Budget.Divide(copies)
 
 	for i, crew := range plan.Shards {
 		d := status.None
@@ -144,7 +147,7 @@ func (m *member) change(fn func()) {
 		} else if crew.Has(own) {
 			d = status.Follow
 		}
-		m.family.shards[i].host.Monitor.Assign(status.Assignment{
+		m.shards[i].Monitor.Assign(status.Assignment{
 			Duty: d, Owner: string(plan.Instances[crew.Owner].Address),
 			IsStandby: crew.Owner != own, IsMoving: crew.Owner != crew.Target && crew.Target == own,
 			Consumer: m.mu.consumer, Resign: func() { m.resign(i) },
@@ -152,21 +155,25 @@ func (m *member) change(fn func()) {
 	}
 }
 
-// hasPartitionsOf needs mu.
-func (m *member) hasPartitionsOf(shard int) bool {
+func (m *Member) shardOf(tp stream.TopicPartition) *instance.Host {
+	return m.shards[form.ShardOf(tp.Partition, len(m.shards))]
+}
+
+// hasPartitionsOf reports whether the group has given the instance a shard's first partition of each topic. It needs mu.
+func (m *Member) hasPartitionsOf(shard int) bool {
 	isMissing := func(topic string) bool {
 		return !m.mu.partitions[stream.TopicPartition{Topic: topic, Partition: int32(shard)}]
 	}
 	return m.mu.consumer != nil && !slices.ContainsFunc(m.topics, isMissing)
 }
 
-// resign gives up a shard that was fenced, until the next plan says who owns it.
-func (m *member) resign(shard int) {
+// resign gives up a shard that was fenced, until the next plan names its owner.
+func (m *Member) resign(shard int) {
 	m.change(func() { m.mu.resigned = append(m.mu.resigned, shard) })
 	m.askForRebalance()
 }
 
-func (m *member) askForRebalance() {
+func (m *Member) askForRebalance() {
 	m.mu.Lock()
 	rebalance := m.mu.rebalance
 	m.mu.Unlock()
@@ -175,30 +182,30 @@ func (m *member) askForRebalance() {
 	}
 }
 
-func (m *member) Assigned(tps []stream.TopicPartition) {
+func (m *Member) Assigned(tps []stream.TopicPartition) {
 	if member := m.host.Monitor.Read().Member; member != nil {
 		member.Pause(tps...)
 	}
 	m.change(func() {
 		for _, tp := range tps {
 			m.mu.partitions[tp] = true
-			if s := m.family.ofPartition(tp.Partition).host.Monitor.Read(); s.IsOwner {
+			if s := m.shardOf(tp).Monitor.Read(); s.IsOwner {
 				chans.Signal(s.Role.Membership.Assigned)
 			}
 		}
 	})
 }
 
-func (m *member) Revoked(tps []stream.TopicPartition) {
+func (m *Member) Revoked(tps []stream.TopicPartition) {
 	m.Lost(tps)
-	var shards []*Processor
+	var shards []*instance.Host
 	for _, tp := range tps {
-		shards = append(shards, m.family.ofPartition(tp.Partition))
+		shards = append(shards, m.shardOf(tp))
 	}
 	m.awaitLastCommits(shards, handoverPatience)
 }
 
-func (m *member) Lost(tps []stream.TopicPartition) {
+func (m *Member) Lost(tps []stream.TopicPartition) {
 	m.change(func() {
 		for _, tp := range tps {
 			delete(m.mu.partitions, tp)
@@ -207,14 +214,14 @@ func (m *member) Lost(tps []stream.TopicPartition) {
 }
 
 // awaitLastCommits waits until those of some shards that the instance no longer owns have stopped writing.
-func (m *member) awaitLastCommits(shards []*Processor, patience time.Duration) {
+func (m *Member) awaitLastCommits(shards []*instance.Host, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	for _, p := range shards {
-		if p.host.Monitor.Await(ctx, func(s *status.Status) bool { return s.IsOwner || !s.IsWriting }) == nil {
+	for _, shard := range shards {
+		if shard.Monitor.Await(ctx, func(s *status.Status) bool { return s.IsOwner || !s.IsWriting }) == nil {
 			continue
 		}
-		p.host.Logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
-		p.host.Monitor.FallBehindIfWriting()
+		shard.Logger.Warn("a shard leaves this instance before its last call or commit has ended, so its next owner repeats that")
+		shard.Monitor.FallBehindIfWriting()
 	}
 }

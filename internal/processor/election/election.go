@@ -1,11 +1,8 @@
-package processor
+package election
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -18,13 +15,10 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// sessionTimeout is how long a cluster waits for an owner that has died.
-const sessionTimeout = 10 * time.Second
-
-// election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
+// Election is an instance's membership in the processor's group. The group gives all partitions of the inputs to one member, so its
 // offsets and its lag are those of any group. The member reads no records, and so can poll whatever the handlers do.
-type election struct {
-	host       *host
+type Election struct {
+	host       *instance.Host
 	membership status.Membership
 
 	ctx  context.Context // ends with the membership
@@ -34,46 +28,33 @@ type election struct {
 	done chan struct{}
 }
 
-// groupTopics returns the topics to which an instance subscribes.
-func (h *host) groupTopics(p *status.Program) []string {
-	if len(p.Inputs) == 0 {
-		return []string{h.Config.LateTopic()} // which stays empty then, so the group has no lag
-	}
-	return p.Inputs
-}
-
-func (h *host) groupConfig(p *status.Program, assignor stream.Assignor, listener stream.RebalanceListener) stream.ConsumerConfig {
-	return stream.ConsumerConfig{
-		Group: h.Config.Name, Topics: h.groupTopics(p), Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, ManualCommit: true,
-		SessionTimeout: sessionTimeout, Assignors: []stream.Assignor{assignor}, Listener: listener,
-	}
-}
-
-// joinElection joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
-func joinElection(ctx context.Context, h *host, p *status.Program) (*election, error) {
-	e := &election{host: h, done: make(chan struct{}), membership: status.NewMembership(nil)}
+// Join joins the processor's group, without waiting for the election. The membership outlasts ctx, for the owner's last commit.
+func Join(ctx context.Context, h *instance.Host, p *status.Program) (*Election, error) {
+	e := &Election{host: h, done: make(chan struct{}), membership: status.NewMembership(nil)}
 	var err error
-	e.membership.Consumer, err = h.Client.NewConsumer(ctx, h.groupConfig(p, oneOwner{h.Config.LateTopic()}, e))
+	e.membership.Consumer, err = h.Client.NewConsumer(ctx, groupConfig(h, p, oneOwner{h.Config.LateTopic()}, e))
 	if err != nil {
-		return nil, h.explainGroup(err)
+		return nil, explainGroup(h, err)
 	}
 	e.ctx, e.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	e.won, e.win = context.WithCancel(context.Background())
 	go func() {
 		defer close(e.done)
-		e.end(h.explainGroup(e.poll()))
+		e.end(explainGroup(h, e.poll()))
 	}()
 	return e, nil
 }
 
-func (h *host) explainGroup(err error) error {
-	if errors.Is(err, stream.ErrInconsistentProtocol) {
-		return fmt.Errorf("a queue or a consumer group is named %s too, so the processor needs another Name: %w", h.Config.Name, err)
-	}
-	return err
-}
+// Context returns a context that ends with the membership. Its cause says why.
+func (e *Election) Context() context.Context { return e.ctx }
 
-func (e *election) poll() error {
+// Won returns a context that ends when the instance has become the owner, or has left.
+func (e *Election) Won() context.Context { return e.won }
+
+// Membership returns what the winner needs of the group.
+func (e *Election) Membership() status.Membership { return e.membership }
+
+func (e *Election) poll() error {
 	// A listener hears nothing of an election that its member has lost, so the group is asked until it has an owner.
 	for wait := poll.FirstWait; e.won.Err() == nil && !e.hasOtherOwner(); wait = min(2*wait, poll.LongestCheck) {
 		if _, err := poll.For(e.ctx, e.membership.Consumer, 1, wait); err != nil && !backOff(e.ctx, err) {
@@ -84,22 +65,7 @@ func (e *election) poll() error {
 	return stayInGroup(e.ctx, e.membership.Consumer)
 }
 
-// stayInGroup polls a member whose partitions are paused, until ctx ends or it fails.
-func stayInGroup(ctx context.Context, member stream.Consumer) error {
-	for _, err := range member.Records(ctx) {
-		if err != nil && !backOff(ctx, err) {
-			return err
-		}
-	}
-	return fault.ErrNotOwner
-}
-
-// backOff pauses if an error is retriable. It reports whether the caller should retry.
-func backOff(ctx context.Context, err error) bool {
-	return stream.IsRetriable(err) && chans.Sleep(ctx, instance.RetryBackoff.First)
-}
-
-func (e *election) hasOtherOwner() bool {
+func (e *Election) hasOtherOwner() bool {
 	own := e.membership.Consumer.Group()
 	if own.Generation < 0 {
 		return false
@@ -110,17 +76,18 @@ func (e *election) hasOtherOwner() bool {
 	})
 }
 
-func (e *election) Assigned(tps []stream.TopicPartition) {
+func (e *Election) Assigned(tps []stream.TopicPartition) {
 	e.membership.Consumer.Pause(tps...)
 	e.host.Monitor.WinElection()
 	chans.Signal(e.membership.Assigned)
 	e.win()
 }
 
-func (e *election) Revoked([]stream.TopicPartition) { e.end(fault.ErrNotOwner) }
-func (e *election) Lost([]stream.TopicPartition)    { e.end(fault.ErrNotOwner) }
+func (e *Election) Revoked([]stream.TopicPartition) { e.end(fault.ErrNotOwner) }
+func (e *Election) Lost([]stream.TopicPartition)    { e.end(fault.ErrNotOwner) }
 
-func (e *election) leave() {
+// Leave leaves the group, which lets another instance win.
+func (e *Election) Leave() {
 	e.end(fault.ErrNotOwner)
 	<-e.done
 	poll.Close(e.membership.Consumer)
