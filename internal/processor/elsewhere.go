@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/task"
 	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,12 +24,12 @@ import (
 
 var offsetsBackoff = kafka.Backoff{First: 5 * time.Millisecond, Longest: 250 * time.Millisecond}
 
-// catchUpByGroup waits for what the host's partitions of the inputs have now.
-func (h *host) catchUpByGroup(ctx context.Context) error {
+// catchUpByGroup waits for what a host's partitions of the inputs have now.
+func (r *router) catchUpByGroup(ctx context.Context, h *instance.Host) error {
 	for failures := 1; ; failures++ {
-		left, err := h.wholeInputs(ctx)
+		left, err := rangesFromStart(ctx, h)
 		if err == nil {
-			return h.awaitGroup(ctx, left)
+			return r.awaitGroup(ctx, h, left)
 		}
 		if !fault.IsOutage(err) {
 			return err
@@ -39,17 +40,17 @@ func (h *host) catchUpByGroup(ctx context.Context) error {
 	}
 }
 
-// wholeInputs returns ranges from the start. An instance without inputs takes those of the other members.
-func (h *host) wholeInputs(ctx context.Context) (all []unread.Range, _ error) {
+// rangesFromStart returns all offsets of the inputs. An instance without inputs takes those of the other members.
+func rangesFromStart(ctx context.Context, h *instance.Host) (all []unread.Range, _ error) {
 	topics := slices.Collect(maps.Keys(h.Monitor.Read().Inputs))
 	if len(topics) == 0 {
 		var err error
-		if topics, err = h.assignedInputs(ctx); err != nil {
+		if topics, err = assignedInputs(ctx, h); err != nil {
 			return nil, err
 		}
 	}
 	for _, topic := range topics {
-		ranges, err := unread.OfTopic(ctx, h.Host, noState{}, topic)
+		ranges, err := unread.OfTopic(ctx, h, noState{}, topic)
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +59,7 @@ func (h *host) wholeInputs(ctx context.Context) (all []unread.Range, _ error) {
 	return all, nil
 }
 
-func (h *host) assignedInputs(ctx context.Context) ([]string, error) {
+func assignedInputs(ctx context.Context, h *instance.Host) ([]string, error) {
 	groups, err := h.Admin.Groups(client.WithoutLag(ctx), h.Config.Name)
 	if err != nil {
 		return nil, err
@@ -83,10 +84,10 @@ func (noState) Get(string) ([]byte, error)                                   { r
 func (noState) Scan(cache.Span, int) (_ []cache.Pair, _ cache.Span, _ error) { return }
 
 // awaitGroup waits until the group has passed the records of some ranges. It waits through outages.
-func (h *host) awaitGroup(ctx context.Context, left []unread.Range) error {
-	probes, probeAt := 1, time.Now().Add(probeBackoff.First)
+func (r *router) awaitGroup(ctx context.Context, h *instance.Host, left []unread.Range) error {
+	probes, probeAt := 1, time.Now().Add(task.ProbeBackoff.First)
 	for tries := 1; ; tries++ {
-		s := h.Shared.Monitor.Read()
+		s := r.host.Monitor.Read()
 		if s.Ended != nil {
 			return s.Ended
 		}
@@ -99,17 +100,17 @@ func (h *host) awaitGroup(ctx context.Context, left []unread.Range) error {
 			return nil
 		}
 		if hasAdvanced {
-			probes, probeAt = 1, time.Now().Add(probeBackoff.First)
+			probes, probeAt = 1, time.Now().Add(task.ProbeBackoff.First)
 		}
 		if time.Now().After(probeAt) {
-			if isOver, err := h.probe(ctx, left); isOver {
+			if isOver, err := r.probe(ctx, h, left); isOver {
 				return err
 			}
 			probes++
-			probeAt = time.Now().Add(probeBackoff.After(probes))
+			probeAt = time.Now().Add(task.ProbeBackoff.After(probes))
 		}
 		if !chans.Sleep(ctx, offsetsBackoff.After(tries)) {
-			shard := h.family.ofPartition(left[0].In.Partition).host
+			shard := r.ofPartition(left[0].In.Partition).Host
 			return fmt.Errorf("%w; shard %d, whose owner has the address %q, has not passed %s offset %d",
 				ctx.Err(), shard.Shard.Index, shard.Monitor.Read().PlannedOwner, left[0].In, left[0].From)
 		}
@@ -117,18 +118,19 @@ func (h *host) awaitGroup(ctx context.Context, left []unread.Range) error {
 }
 
 // probe reports whether the group will never pass some ranges: they have no committed record, or a shard has been drained.
-func (h *host) probe(ctx context.Context, left []unread.Range) (isOver bool, _ error) {
-	found := unread.CheckEmpty(ctx, h.Host, left)
+func (r *router) probe(ctx context.Context, h *instance.Host, left []unread.Range) (isOver bool, _ error) {
+	found := unread.CheckEmpty(ctx, h, left)
 	record, ok := errors.AsType[unread.Error](found)
 	if !ok {
 		return found == nil, nil
 	}
-	last, err := h.family.ofPartition(record.In.Partition).host.Source.Last(ctx)
+	last, err := r.ofPartition(record.In.Partition).Host.Source.Last(ctx)
 	if err != nil || !last.Checkpoint.Clock.Drain.IsOver() {
 		return false, nil
 	}
-	s := h.Shared.Monitor.Read()
-	offset, isKnown := groupPositions(ctx, &s, []stream.TopicPartition{record.In})(record.In) // the drain may have handled it meanwhile
+	s := r.host.Monitor.Read()
+	position := groupPositions(ctx, &s, []stream.TopicPartition{record.In}) // the drain may have handled the record meanwhile
+	offset, isKnown := position(record.In)
 	return isKnown && offset <= record.Offset, fmt.Errorf("%w: %v", fault.ErrDrained, found)
 }
 

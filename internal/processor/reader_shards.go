@@ -1,95 +1,71 @@
 package processor
 
 import (
-	"bytes"
 	"context"
-	"errors"
 
-	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/follower"
-	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/internal/processor/task"
+	"github.com/runnelmq/runnel/stream"
 )
 
-// This file lets a reader follow a state with any number of shards, also through a split, and show them as one.
+// shardReaders follows each shard of a state that another program runs.
+type shardReaders struct{ *router }
 
-// serveReader follows the state until ctx ends or an error is permanent.
-func (p *Processor) serveReader(ctx context.Context, r *run) error {
-	count, _ := p.host.Source.CountShards(ctx) // after an error, the first checkpoint tells
-	for {
-		err := p.follow(ctx, r, count)
-		other, isOther := errors.AsType[follower.CountError](err)
-		if !isOther {
-			return err
-		}
-		count = other.Stored
-	}
+func newShardReaders(in *instance.Instance, hosts []*instance.Host) *shardReaders {
+	return &shardReaders{newRouter(in, hosts, func(r *router, t *task.Task) member { return &shardReader{newReadOnly(t), r} })}
 }
 
-func (p *Processor) follow(ctx context.Context, r *run, count int) error {
-	next := status.NewRole(status.Follow)
-	defer p.host.merged.Store(nil)
-	defer next.End()
-	if count == 1 {
-		p.host.Monitor.SetRole(next)
-		return r.serve(ctx)
-	}
+func (s *shardReaders) Run(ctx context.Context) error { return s.run(ctx, s.followAll) }
 
-	parts := newShards(p.host.Client, p.host.Config, count, nil) // it looks for a key in each shard, so it needs no rule
-	parts.whole.host.Disk = p.host.Disk
-	for _, shard := range parts.shards {
-		shard.mu.program = r.program
+// followAll gives each shard the only role that a reader has.
+func (s *shardReaders) followAll(ctx context.Context, _ *status.Program) error {
+	for _, t := range s.tasks {
+		t.Host.Monitor.SetRole(status.NewRole(status.Follow))
 	}
-	p.host.merged.Store(parts)
-	p.host.Monitor.SetRole(next)
-
-	instances := internals.ProcessorsOf(p.host.Client)
-	instances.Add(p.host.Config.Name, parts)
-	defer instances.Remove(p.host.Config.Name, parts)
-	instances.Remove(p.host.Config.Name, p)
-	defer instances.Add(p.host.Config.Name, p)
-	err := parts.serve(ctx, &run{host: parts.whole.host})
-	parts.whole.endRun(err)
-	return err
+	<-ctx.Done()
+	return ctx.Err()
 }
 
-// mergedState reads the snapshots of all shards. It needs no partitioner, since it looks for a key in each.
-type mergedState struct {
-	shards []cache.Reader
-	merge  *cache.Merge
-}
-
-func (m mergedState) Get(key string) (found []byte, _ error) {
-	first := 0
-	for i, shard := range m.shards {
-		stored, err := shard.Get(key)
-		switch {
-		case err != nil:
-			return nil, err
-		case found == nil:
-			found, first = stored, i
-		case stored != nil && form.KindOf(key).HasEntries() && !hasSameValue(found, stored):
-			name, _, _ := form.SplitKey(key)
-			return nil, fault.Invalid("a key of %s has different values in shards %d and %d; Scan yields each, and a reader from NewShards "+
-				"can ask one shard", kafka.Printable(name), first, i)
-		}
+func (s *shardReaders) CatchUp(ctx context.Context) error {
+	if err := s.host.CheckCaller(ctx, "CatchUp"); err != nil {
+		return err
 	}
-	return found, nil
+	return together(ctx, s.tasks, func(t *task.Task, ctx context.Context) error { return s.members[t.Host.Shard.Index].CatchUp(ctx) })
 }
 
-func hasSameValue(a, b []byte) bool {
-	one, _ := form.ParseEntry(a) // the view reports an entry that does not parse
-	other, _ := form.ParseEntry(b)
-	return bytes.Equal(one.Value, other.Value)
+func (*shardReaders) Drain(context.Context) error           { return errReadOnly("Drain") }
+func (*shardReaders) Erase(context.Context, []string) error { return errReadOnly("Erase") }
+
+// shardReader follows one of several shards.
+type shardReader struct {
+	readOnly
+	router *router
 }
 
-func (m mergedState) Scan(span cache.Span, limit int) (pairs []cache.Pair, _ cache.Span, _ error) {
-	merged, rest, err := m.merge.Scan(span, limit)
-	for _, p := range merged {
-		pairs = append(pairs, p.Pair)
+func (*shardReader) Run(context.Context) error { return errShardAlone }
+
+func (s *shardReader) View(ctx context.Context, fn func(*tables.Reading) error) error {
+	if err := s.task.Host.CheckCaller(ctx, "View"); err != nil {
+		return err
 	}
-	return pairs, rest, err
+	return s.view(ctx, fn)
+}
+
+// Wait waits on the shard that has the receipt's partition.
+func (s *shardReader) Wait(ctx context.Context, receipt stream.Receipt) error {
+	if err := s.task.CheckWait(ctx, receipt); err != nil {
+		return err
+	}
+	t := s.router.ofPartition(receipt.Partition)
+	return t.Host.Monitor.InRole(ctx, func(ctx context.Context, _ *status.Role) error { return newReadOnly(t).wait(ctx, receipt) })
+}
+
+func (s *shardReader) CatchUp(ctx context.Context) error {
+	if err := s.task.Host.CheckCaller(ctx, "CatchUp"); err != nil {
+		return err
+	}
+	err := s.task.Host.Monitor.InRole(ctx, func(ctx context.Context, _ *status.Role) error { return s.catchUp(ctx) })
+	return s.task.WithReason(ctx, err)
 }

@@ -1,159 +1,142 @@
 package processor
 
 import (
-	"cmp"
 	"context"
-	"sync"
+	"fmt"
 
 	"github.com/runnelmq/runnel/internal/processor/election"
 	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/instance"
-	"github.com/runnelmq/runnel/internal/processor/placement"
+	"github.com/runnelmq/runnel/internal/processor/owner"
+	"github.com/runnelmq/runnel/internal/processor/status"
+	"github.com/runnelmq/runnel/internal/processor/task"
+	"github.com/runnelmq/runnel/internal/processor/watermark"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Shards is state.Shards. Each shard is a Processor, which gets its role from one membership in place of an election of its own.
-type Shards struct {
-	// whole has what the shards share: the directory, the lookups and the producer of Send. If there is one shard, it is that shard.
-	whole  *Processor
-	shards []*Processor
-	rule   *placement.Rule
+// shards is a processor with several shards, to which one member of its group gives their roles. For a call that concerns all of them,
+// the instance does its own part, and reads from the log whether the others have done theirs.
+type shards struct{ *router }
+
+func newShards(in *instance.Instance, hosts []*instance.Host) *shards {
+	return &shards{newRouter(in, hosts, func(r *router, t *task.Task) member { return &shard{t, r} })}
 }
 
-// NewShards returns count shards that do nothing before Run. One shard is a processor without shards.
-func NewShards(c stream.Client, config Config, count int) *Shards {
-	rule := placement.NewRule(config.Partitioner, count)
-	if count == 1 {
-		whole := New(c, config)
-		return &Shards{whole: whole, shards: []*Processor{whole}, rule: rule}
+func (s *shards) Run(ctx context.Context) error { return s.run(ctx, s.stayInGroup) }
+
+func (s *shards) stayInGroup(ctx context.Context, program *status.Program) error {
+	var hosts []*instance.Host
+	for _, t := range s.tasks {
+		hosts = append(hosts, t.Host)
 	}
-	return newShards(c, config, count, rule)
+	return s.host.Retry(ctx, s.host.Monitor.SetGroupFailure, election.NewMember(s.host.Instance, hosts, program).Run)
 }
 
-func newShards(c stream.Client, config Config, count int, rule *placement.Rule) *Shards {
-	in, hosts := instance.NewWithShards(c, config, count, rule)
-	s := &Shards{whole: newProcessor(newHost(in.Shared)), rule: rule}
-	s.whole.host.family = s
-	for _, h := range hosts {
-		shard := newProcessor(newHost(h))
-		shard.host.family = s
-		s.shards = append(s.shards, shard)
-	}
-	return s
-}
-
-// All returns the shards by their numbers. The caller must not change the slice.
-func (s *Shards) All() []*Processor { return s.shards }
-
-// IndexOf returns the number of a key's shard.
-func (s *Shards) IndexOf(key string) int {
-	index, err := s.rule.ShardOf(&stream.Record{Key: []byte(key)})
-	if err != nil {
-		s.whole.host.Logger.Error("For cannot place a key, and returns shard 0", "error", err)
-	}
-	return index
-}
-
-func (s *Shards) ofPartition(partition int32) *Processor {
-	return s.shards[form.ShardOf(partition, len(s.shards))]
-}
-
-// Run is state.Shards.Run.
-func (s *Shards) Run(ctx context.Context) error {
-	if len(s.shards) == 1 {
-		return s.whole.Run(ctx)
-	}
-	return s.whole.runAs(ctx, s, func(r *run) error { return s.serve(ctx, r) })
-}
-
-// serve runs all shards, until outer ends or the error of one is permanent.
-func (s *Shards) serve(outer context.Context, whole *run) (err error) {
-	defer func() {
-		for _, p := range s.shards {
-			p.endRun(err)
-		}
-	}()
-	runs, err := s.beginRuns()
-	if err != nil {
+// CatchUp first waits for the group's offsets if any shard is elsewhere, and then for the copies that the instance has.
+func (s *shards) CatchUp(ctx context.Context) error {
+	if err := s.host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	h := whole.host
-	whole.program = runs[0].program
-	h.Monitor.BeginRun(whole.program.Outline())
-	dir, err := h.OpenDirectory(outer)
-	if err != nil {
+	held, err := s.held(ctx)
+	if err == nil && len(held) < len(s.tasks) {
+		err = s.catchUpByGroup(ctx, s.host) // for all at once, which saves requests
+	}
+	if err == nil {
+		held, err = s.held(ctx) // a shard may have come or gone meanwhile
+	}
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("%w%s", err, s.Explain(stream.TopicPartition{}))
+	} else if err != nil {
 		return err
 	}
-	defer dir.Close()
-	defer h.CloseSender()
-
-	ctx, stop, first := untilFirstError(outer)
-	defer stop(nil)
-	var running sync.WaitGroup
-	for _, r := range runs {
-		part := dir.OfShard(r.host.Source)
-		defer part.Close()
-		closeStore := r.openStore(ctx, part)
-		running.Go(func() {
-			defer closeStore()
-			defer stop(fault.ErrExited) // if a handler ends the goroutine
-			stop(r.host.About(r.playRoles(ctx)))
-		})
-	}
-	if whole.program.Outline().HasLookups() {
-		running.Go(func() { stop(h.FollowLookups(ctx, whole.program.Outline(), dir)) })
-	}
-	if !h.Config.ReadOnly {
-		var hosts []*instance.Host
-		for _, p := range s.shards {
-			hosts = append(hosts, p.host.Host)
-		}
-		stop(h.Retry(ctx, h.Monitor.SetGroupFailure, election.NewMember(h.Instance, hosts, whole.program.Outline()).Run))
-	}
-	running.Wait()
-	return cmp.Or(outer.Err(), first())
+	return together(ctx, held, s.catchUp)
 }
 
-func (s *Shards) beginRuns() (runs []*run, _ error) {
-	for _, p := range s.shards {
-		r, err := p.beginRun()
+// held returns the shards of which the instance should have a copy.
+func (s *shards) held(ctx context.Context) (held []*task.Task, _ error) {
+	for _, t := range s.tasks {
+		r, err := t.Host.Monitor.AwaitRole(ctx)
 		if err != nil {
 			return nil, err
 		}
-		runs = append(runs, r)
-		if !r.program.ReadsSameAs(runs[0].program) {
-			return nil, fault.Invalid("shard %d has other inputs or lookups than shard 0; register them in the function that NewShards calls",
-				p.host.Shard.Index)
+		if r.Duty != status.None {
+			held = append(held, t)
 		}
 	}
-	return runs, nil
+	return held, nil
 }
 
-// untilFirstError is context.WithCancelCause, but only first returns the cause. A client may return the cause of its context, and a
-// shard must not take the error of another for its own.
-func untilFirstError(outer context.Context) (_ context.Context, stop func(error), first func() error) {
-	ctx, cancel := context.WithCancel(outer)
-	failed, fail := context.WithCancelCause(context.Background())
-	stop = func(err error) {
-		fail(err)
-		cancel()
+// byOwner divides the shards into this instance's and the others.
+func (s *shards) byOwner(ctx context.Context, method string) (own, others []*task.Task, _ error) {
+	if err := s.host.CheckCaller(ctx, method); err != nil {
+		return nil, nil, err
 	}
-	return ctx, stop, func() error { return context.Cause(failed) }
+	for _, t := range s.tasks {
+		switch _, err := t.Writer.AwaitTerm(ctx); err.(type) {
+		case nil:
+			own = append(own, t)
+		case fault.NotOwner:
+			others = append(others, t)
+		default:
+			return nil, nil, t.WithReason(ctx, err)
+		}
+	}
+	return own, others, nil
 }
 
-// together calls fn for some shards at once. The first error ends the other calls.
-func together(outer context.Context, shards []*Processor, fn func(*Processor, context.Context) error) error {
-	ctx, stop, first := untilFirstError(outer)
-	defer stop(nil)
-	var calls sync.WaitGroup
-	for _, p := range shards {
-		calls.Go(func() {
-			if err := fn(p, ctx); err != nil {
-				stop(p.host.About(err))
-			}
-		})
+// Drain drains this instance's shards. It returns a fault.NotOwner for the first other shard that is not drained yet.
+func (s *shards) Drain(ctx context.Context) error {
+	own, others, err := s.byOwner(ctx, "Drain")
+	if err != nil {
+		return err
 	}
-	calls.Wait()
-	return first()
+	if err := drainTogether(ctx, own); err != nil {
+		return err
+	}
+	for _, t := range others {
+		last, err := t.Host.Source.Last(ctx)
+		if err != nil {
+			return t.Host.About(err)
+		}
+		if !last.Checkpoint.Clock.Drain.IsOver() {
+			return t.Host.NotOwner()
+		}
+	}
+	return s.CatchUp(ctx) // it reports what a handler has sent to a shard that was drained already
+}
+
+// drainTogether drains no shard before all have caught up, since their handlers may produce to each other's inputs.
+func drainTogether(ctx context.Context, tasks []*task.Task) error {
+	for _, t := range tasks {
+		if err := t.AwaitHandlers(ctx); err != nil {
+			return err
+		}
+		defer t.Writer.RequestDrain(watermark.Complete)()
+	}
+	commits := func() (sum int64) {
+		for _, t := range tasks {
+			sum += t.Host.Monitor.Read().Checkpoint.Number
+		}
+		return sum
+	}
+	catchUp := func(t *task.Task, ctx context.Context) error { return t.WithReason(ctx, t.AwaitInputsAsOwner(ctx)) }
+	// Each round can give the others new input, so it repeats until a round has committed nothing.
+	for before, rounds := int64(-1), 0; before != commits() && rounds < owner.MaxGenerations; rounds++ {
+		before = commits()
+		if err := together(ctx, tasks, catchUp); err != nil {
+			return err
+		}
+	}
+	return together(ctx, tasks, (*task.Task).Drain)
+}
+
+func (s *shards) Erase(ctx context.Context, keys []string) error {
+	if len(keys) == 0 {
+		return s.host.CheckCaller(ctx, "Erase")
+	}
+	own, others, err := s.byOwner(ctx, "Erase")
+	if err != nil {
+		return err
+	}
+	return erase(ctx, s.host.Instance, keys, own, others)
 }

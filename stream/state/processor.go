@@ -112,7 +112,7 @@ func (c *Config) Validate() error {
 // All methods but Run wait until Run has loaded the state, and Input.Send until it has created the topics. Once Run has returned,
 // they return its error. With the context of a handler or of an Update, they return stream.ErrUnsupported at once. In all methods, a nil
 // context counts as context.Background.
-type Processor struct{ inner *processor.Processor }
+type Processor struct{ inner processor.Processor }
 
 // New returns a processor. Give it its handlers, and then call Run. Errors: stream.ErrInvalidConfig.
 func New(c stream.Client, config Config) (*Processor, error) {

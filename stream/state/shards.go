@@ -37,7 +37,7 @@ const (
 //
 // [the guide to growing]: https://github.com/runnelmq/runnel/blob/main/docs/guides/shards.md
 type Shards struct {
-	inner *processor.Shards
+	inner processor.Shards
 	all   []*Processor
 }
 

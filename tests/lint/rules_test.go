@@ -168,7 +168,9 @@ var sameLayer = map[string][]string{
 	"tests/crash":             {"internal/tool/offline"},
 
 	"internal/processor": processorParts("cache", "election", "fault", "follower", "form", "instance", "look", "owner",
-		"placement", "poll", "status", "tables", "unread", "watermark"),
+		"placement", "poll", "status", "tables", "task", "unread", "watermark"),
+	"internal/processor/task": processorParts("cache", "fault", "follower", "form", "instance", "owner", "poll", "status",
+		"tables", "unread", "watermark"),
 	"internal/processor/election": processorParts("fault", "form", "instance", "poll", "spread", "status"),
 	"internal/processor/owner": processorParts("cache", "fault", "follower", "form", "instance", "poll", "status", "tables",
 		"unread", "watermark"),

@@ -119,6 +119,12 @@ func (s *Status) CanTakeOver() bool {
 // KnowsOtherOwner reports whether calls should be sent to another instance. A shard knows that from the plan, without a state.
 func (s *Status) KnowsOtherOwner() bool { return s.IsStandby && (s.State != nil || s.Role != nil) }
 
+// RefusesViews reports whether a view should go to the shard's owner, since this instance has no copy that follows the log. A standby
+// without a Role always gets one, so its views wait.
+func (s *Status) RefusesViews() bool {
+	return s.Role != nil && s.IsStandby && (s.IsLoading() || s.IsElsewhere() || s.IsWriting)
+}
+
 func (s *Status) hasLookupTrouble() bool { return s.LookupsFailure != nil || len(s.HeldLookups) > 0 }
 
 // Position returns the offset up to which views see a partition's records. A position that was stored before a move of the topic

@@ -1,4 +1,4 @@
-package processor
+package task
 
 import (
 	"cmp"
@@ -12,14 +12,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Explain implements client.Processor.
-func (p *Processor) Explain(tp stream.TopicPartition) string {
-	s := p.host.Monitor.Read()
+// Explain returns why a partition's records are not being handled, or "". Each clause begins with a semicolon.
+func (t *Task) Explain(tp stream.TopicPartition) string {
+	s := t.Host.Monitor.Read()
 	var text strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&text, "; "+format, args...) }
 	name := "the processor"
-	if p.host.Shard.IsOfMany() {
-		name = fmt.Sprint("shard ", p.host.Shard.Index)
+	if t.Host.Shard.IsOfMany() {
+		name = fmt.Sprint("shard ", t.Host.Shard.Index)
 	}
 	subject := name
 	if !s.IsOwner {
@@ -33,7 +33,7 @@ func (p *Processor) Explain(tp stream.TopicPartition) string {
 	case s.IsLoading() && s.IsOwner:
 		add("%s is loading its state or its lookups", name)
 	}
-	if err := owner.CheckClock(p.host.Host, s.Checkpoint.Clock, p.host.Wall()); err != nil {
+	if err := owner.CheckClock(t.Host, s.Checkpoint.Clock, t.Host.Wall()); err != nil {
 		add("%v", err)
 	}
 	if st := s.Stuck; st.Name != "" {

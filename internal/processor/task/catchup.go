@@ -1,4 +1,4 @@
-package processor
+package task
 
 import (
 	"cmp"
@@ -18,49 +18,45 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// probeBackoff is how long CatchUp waits for a commit, before it looks whether only markers and aborted records are left.
-var probeBackoff = kafka.Backoff{First: 3 * owner.MaxBatchAge, Longest: time.Minute}
+// ProbeBackoff is how long CatchUp waits for a commit, before it looks whether only markers and aborted records are left.
+var ProbeBackoff = kafka.Backoff{First: 3 * owner.MaxBatchAge, Longest: time.Minute}
 
 // probePauseFactor is the least wait after such a look, as a multiple of its time. A look fetches input, which must not take much of
 // a slow link from the processor.
 const probePauseFactor = 10
 
-// CatchUp is state.Processor.CatchUp.
-func (p *Processor) CatchUp(ctx context.Context) error {
-	if err := p.host.CheckCaller(ctx, "CatchUp"); err != nil {
+// CatchUp waits until views see all that the inputs and the lookups have now.
+func (t *Task) CatchUp(ctx context.Context) error {
+	if err := t.Host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	return p.withReason(ctx, p.host.inRole(ctx, func(ctx context.Context, r *role) error {
-		switch {
-		case r.parts != nil:
-			return r.parts.CatchUp(ctx)
-		case r.duty == status.None:
-			return p.host.catchUpByGroup(ctx)
-		case p.host.Config.ReadOnly:
-			return p.host.catchUpAsReader(ctx)
-		}
-		return p.host.catchUp(ctx, false)
-	}))
+	return t.WithReason(ctx, t.AwaitInputs(ctx))
 }
 
-// withReason adds to the error of a context what has kept the processor from its work.
-func (p *Processor) withReason(ctx context.Context, err error) error {
+// WithReason adds to the error of a context what has kept the processor from its work.
+func (t *Task) WithReason(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() == nil {
 		return err
 	}
-	reason := p.Explain(stream.TopicPartition{})
-	if s := p.host.Monitor.Read(); reason == "" && s.IsOwner && len(s.Program.Inputs) == 0 {
+	reason := t.Explain(stream.TopicPartition{})
+	if s := t.Host.Monitor.Read(); reason == "" && s.IsOwner && len(s.Program.Inputs) == 0 {
 		reason = "; no instance with inputs is running"
 	}
 	return fmt.Errorf("%w%s", err, reason)
 }
 
-// catchUp waits for what the inputs and lookups have now. With needsOwner, it gives up when the instance is a standby.
-func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
-	left, err := h.awaitEnds(ctx)
+// AwaitInputs is CatchUp for a caller that has been checked, and adds the reason to an error by itself.
+func (t *Task) AwaitInputs(ctx context.Context) error { return t.awaitInputs(ctx, false) }
+
+// AwaitInputsAsOwner is AwaitInputs, but returns a fault.NotOwner once the instance is a standby.
+func (t *Task) AwaitInputsAsOwner(ctx context.Context) error { return t.awaitInputs(ctx, true) }
+
+func (t *Task) awaitInputs(ctx context.Context, needsOwner bool) error {
+	h := t.Host
+	left, err := t.awaitEnds(ctx)
 	var leastWait time.Duration
 	for idleWaits := 0; err == nil && len(left) > 0; {
-		limited, cancel := context.WithTimeout(ctx, max(probeBackoff.After(idleWaits+1), leastWait))
+		limited, cancel := context.WithTimeout(ctx, max(ProbeBackoff.After(idleWaits+1), leastWait))
 		var hasAdvanced, isDrained, isReplaced bool
 		_ = h.Monitor.Await(limited, func(s *status.Status) bool { // an error that matters is returned below
 			left, hasAdvanced = unread.Advance(left, s.Position)
@@ -79,7 +75,7 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 		idleWaits++
 
 		began := time.Now()
-		found := unread.CheckEmpty(ctx, h.Host, left)
+		found := unread.CheckEmpty(ctx, h, left)
 		_, hasUnread := errors.AsType[unread.Error](found)
 		if hasUnread {
 			leastWait = probePauseFactor * time.Since(began)
@@ -100,7 +96,8 @@ func (h *host) catchUp(ctx context.Context, needsOwner bool) error {
 }
 
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
-func (h *host) awaitEnds(ctx context.Context) ([]unread.Range, error) {
+func (t *Task) awaitEnds(ctx context.Context) ([]unread.Range, error) {
+	h := t.Host
 	for failures := 1; ; failures++ {
 		loaded, err := h.Monitor.AwaitState(ctx)
 		if err != nil {
@@ -109,7 +106,7 @@ func (h *host) awaitEnds(ctx context.Context) ([]unread.Range, error) {
 		if loaded.IsElsewhere() {
 			return nil, h.NotOwnerAt(&loaded)
 		}
-		left, err := unread.OfInputs(ctx, h.Host, &loaded)
+		left, err := unread.OfInputs(ctx, h, &loaded)
 		if !fault.IsOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
 			return left, err
 		}

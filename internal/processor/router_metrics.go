@@ -11,60 +11,68 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/look"
+	"github.com/runnelmq/runnel/internal/processor/task"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file implements client.Processor and look.Instance for all shards together.
+// This file shows all shards as one processor to the client's metrics, the test kit and the tools.
 
-func (s *Shards) IsOwner() bool  { return slices.ContainsFunc(s.shards, (*Processor).IsOwner) }
-func (s *Shards) HasEnded() bool { return s.whole.HasEnded() }
+var _ look.Instance = (*router)(nil)
 
-// bestInformed returns the shards, each from the instance on this client that owns it, or else from this one.
-func (s *Shards) bestInformed() []*Processor {
-	best := slices.Clone(s.shards)
-	h := s.whole.host
-	for _, instance := range internals.ProcessorsOf(h.Client).Named(h.Config.Name) {
-		if other, ok := instance.(*Shards); ok && other != s && len(other.shards) == len(best) {
-			for i, p := range other.shards {
-				if p.IsOwner() {
-					best[i] = p
-				}
+func (r *router) IsOwner() bool  { return slices.ContainsFunc(r.tasks, (*task.Task).IsOwner) }
+func (r *router) HasEnded() bool { return r.host.Monitor.Read().Ended != nil }
+
+// bestInformed returns the tasks and their members, each from the instance on this client that owns the shard, or else from this one.
+func (r *router) bestInformed() ([]*task.Task, []member) {
+	tasks, members := slices.Clone(r.tasks), slices.Clone(r.members)
+	for _, listed := range internals.ProcessorsOf(r.host.Client).Named(r.host.Config.Name) {
+		other, ok := listed.(*router)
+		if !ok || other == r || len(other.tasks) != len(tasks) {
+			continue
+		}
+		for i, t := range other.tasks {
+			if t.IsOwner() {
+				tasks[i] = t
+				members[i] = other.members[i]
 			}
 		}
 	}
-	return best
+	return tasks, members
 }
 
 // Explain explains the shard of a partition, or without a topic the first that has something to say.
-func (s *Shards) Explain(tp stream.TopicPartition) string {
-	for i, p := range s.bestInformed() {
-		if tp.Topic != "" && s.shards[i] != s.ofPartition(tp.Partition) {
+func (r *router) Explain(tp stream.TopicPartition) string {
+	tasks, _ := r.bestInformed()
+	for i, t := range tasks {
+		if tp.Topic != "" && i != form.ShardOf(tp.Partition, len(tasks)) {
 			continue
 		}
-		if reason := p.Explain(tp); reason != "" {
+		if reason := t.Explain(tp); reason != "" {
 			return reason
 		}
 	}
 	return ""
 }
 
-func (s *Shards) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
-	return snapshotsOf(ctx, s.bestInformed())
+func (r *router) Snapshots(ctx context.Context) ([]cache.Snapshot, error) {
+	tasks, _ := r.bestInformed()
+	return snapshotsOf(ctx, tasks...)
 }
 
-func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
+func (r *router) Settle(ctx context.Context) (client.Settlement, error) {
 	all := client.Settlement{Checkpoints: map[int]int64{}}
-	for _, p := range s.shards {
-		shown := p.host.Monitor.Read()
+	for i, t := range r.tasks {
+		shown := t.Host.Monitor.Read()
 		if shown.IsElsewhere() {
 			continue
 		}
-		settled, err := p.Settle(ctx)
+		settled, err := r.members[i].Settle(ctx)
 		if err == nil && shown.IsMoving {
 			err = errors.New("it is about to move to another instance")
 		}
 		if err != nil {
-			return all, p.host.Shard.About(err)
+			return all, t.Host.Shard.About(err)
 		}
 		maps.Copy(all.Checkpoints, settled.Checkpoints)
 		all.Fired += settled.Fired
@@ -73,30 +81,31 @@ func (s *Shards) Settle(ctx context.Context) (client.Settlement, error) {
 }
 
 // Metrics needs two requests for the lag, however many shards there are.
-func (s *Shards) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	h := s.whole.host
-	whole := h.Monitor.Read()
-	tps := h.inputPartitions(&whole)
-	ofGroup := groupPositions(ctx, &whole, tps)
-	ends := h.endsOf(ctx, tps)
+func (r *router) Metrics(ctx context.Context) stream.ProcessorMetrics {
+	h := r.host
+	shared := h.Monitor.Read()
+	tps := task.InputPartitions(&shared, h.Shard)
+	ofGroup := groupPositions(ctx, &shared, tps)
+	ends := task.EndsOf(ctx, h.Admin, tps)
 
-	all := stream.ProcessorMetrics{IsReader: h.Config.ReadOnly, Err: cmp.Or(whole.Ended, whole.GroupFailure, whole.LookupsFailure)}
-	if whole.Lookups == nil {
-		all.LoadLeft = whole.LookupsLeft
+	all := stream.ProcessorMetrics{IsReader: h.Config.ReadOnly, Err: cmp.Or(shared.Ended, shared.GroupFailure, shared.LookupsFailure)}
+	if shared.Lookups == nil {
+		all.LoadLeft = shared.LookupsLeft
 	}
-	for _, p := range s.bestInformed() {
-		shown := p.host.Monitor.Read()
+	tasks, members := r.bestInformed()
+	for i, t := range tasks {
+		shown := t.Host.Monitor.Read()
 		m := stream.ProcessorMetrics{IsElsewhere: true, Lag: -1}
 		if !shown.IsElsewhere() {
-			m = p.metricsOf(&shown)
+			m = members[i].MetricsAt(&shown)
 		}
 		if !m.IsReader {
 			m.Owner = shown.PlannedOwner
 		}
 		if shown.Role != nil && !m.IsReader {
-			m.Lag = lagOf(p.host.inputPartitions(&whole), ofGroup, ends)
+			m.Lag = task.LagOf(task.InputPartitions(&shared, t.Host.Shard), ofGroup, ends)
 		}
-		addShard(&all, p.host.Shard, m)
+		addShard(&all, t.Host.Shard, m)
 	}
 	isKnown := func(m stream.ProcessorMetrics) bool { return !m.IsElsewhere }
 	isOpen := func(m stream.ProcessorMetrics) bool { return isKnown(m) && !m.IsDrained }

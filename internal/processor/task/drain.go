@@ -1,4 +1,4 @@
-package processor
+package task
 
 import (
 	"context"
@@ -10,36 +10,36 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/watermark"
 )
 
-// Drain is state.Processor.Drain.
-func (p *Processor) Drain(ctx context.Context) error {
-	if err := p.host.checkWriter(ctx, "Drain"); err != nil {
+// Drain handles all input, closes all windows and fires all timers, after which the state is final.
+func (t *Task) Drain(ctx context.Context) error {
+	if err := t.Host.CheckCaller(ctx, "Drain"); err != nil {
 		return err
 	}
-	return p.withReason(ctx, p.drain(ctx))
+	return t.WithReason(ctx, t.drain(ctx))
 }
 
-// awaitHandlers returns nil if this instance is the owner, and can drain.
-func (p *Processor) awaitHandlers(ctx context.Context) error {
-	hasHandlers, err := p.writer.AwaitTerm(ctx)
+// AwaitHandlers returns nil if this instance is the owner, and can drain.
+func (t *Task) AwaitHandlers(ctx context.Context) error {
+	hasHandlers, err := t.Writer.AwaitTerm(ctx)
 	if err == nil && !hasHandlers {
 		return fault.Invalid("Drain needs the instance that has the handlers")
 	}
 	return err
 }
 
-func (p *Processor) drain(ctx context.Context) error {
-	if err := p.awaitHandlers(ctx); err != nil {
+func (t *Task) drain(ctx context.Context) error {
+	if err := t.AwaitHandlers(ctx); err != nil {
 		return err
 	}
 	// Catching up first also covers partitions that the owner has not noticed yet.
-	defer p.writer.RequestDrain(watermark.Complete)()
-	if err := p.host.catchUp(ctx, true); err != nil { // another owner would wait for MaxDelay
+	defer t.Writer.RequestDrain(watermark.Complete)()
+	if err := t.AwaitInputsAsOwner(ctx); err != nil { // another owner would wait for MaxDelay
 		return err
 	}
-	defer p.writer.RequestDrain(watermark.CaughtUp)()
+	defer t.Writer.RequestDrain(watermark.CaughtUp)()
 
 	var last status.Status
-	err := p.host.Monitor.Await(ctx, func(s *status.Status) bool {
+	err := t.Host.Monitor.Await(ctx, func(s *status.Status) bool {
 		last = *s
 		return s.IsDrained() || len(s.Unhandled) > 0 || s.KnowsOtherOwner()
 	})
@@ -50,7 +50,7 @@ func (p *Processor) drain(ctx context.Context) error {
 		return fault.Invalid("Drain cannot finish the windows or timers %q, which have no handler; call Handle for them before Run, "+
 			"and drain again", last.Unhandled)
 	case !last.IsDrained():
-		return p.host.NotOwner()
+		return t.Host.NotOwner()
 	case last.Checkpoint.Clock.Drain == form.DrainEndless:
 		return owner.ErrEndlessDrain
 	}

@@ -1,4 +1,4 @@
-package processor
+package task
 
 import (
 	"cmp"
@@ -14,40 +14,49 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file implements client.Processor, for the client's metrics and for the test kit.
+// This file has what the client's metrics and the test kit ask of a task.
 
-func (p *Processor) IsOwner() bool { return p.host.Monitor.Read().IsOwner }
+// IsOwner reports whether the group has given the state to this instance.
+func (t *Task) IsOwner() bool { return t.Host.Monitor.Read().IsOwner }
 
-func (p *Processor) HasEnded() bool { return p.host.Monitor.Read().Ended != nil }
+// HasEnded reports whether Run has returned.
+func (t *Task) HasEnded() bool { return t.Host.Monitor.Read().Ended != nil }
 
-func (p *Processor) Metrics(ctx context.Context) stream.ProcessorMetrics {
-	s := p.host.Monitor.Read()
-	m := p.metricsOf(&s)
-	if s.State != nil && !m.IsReader {
-		tps := p.host.inputPartitions(&s)
-		m.Lag = lagOf(tps, s.Position, p.host.endsOf(ctx, tps))
+// Metrics returns all metrics. ctx limits the request for the lag.
+func (t *Task) Metrics(ctx context.Context) stream.ProcessorMetrics {
+	s := t.Host.Monitor.Read()
+	m := t.MetricsAt(&s)
+	if s.State != nil {
+		tps := InputPartitions(&s, t.Host.Shard)
+		m.Lag = LagOf(tps, s.Position, EndsOf(ctx, t.Host.Admin, tps))
 	}
 	return m
 }
 
-// metricsOf returns all but the Lag, which needs a request.
-func (p *Processor) metricsOf(s *status.Status) stream.ProcessorMetrics {
+// MetricsAt returns the metrics of a status, without the Lag, which needs a request.
+func (t *Task) MetricsAt(s *status.Status) stream.ProcessorMetrics {
+	m := t.Summary(s)
+	if !m.IsLoading {
+		m.Inputs = inputMetrics(s, t.Host.Shard)
+	}
+	return m
+}
+
+// Summary is MetricsAt without the Inputs.
+func (t *Task) Summary(s *status.Status) stream.ProcessorMetrics {
 	m := stream.ProcessorMetrics{
-		IsOwner: s.IsOwner, IsReader: p.host.Config.ReadOnly, Owner: s.Checkpoint.Owner, IsLoading: s.IsLoading(), Lag: -1,
+		IsOwner: s.IsOwner, Owner: s.Checkpoint.Owner, IsLoading: s.IsLoading(), Lag: -1,
 		Keys: s.Checkpoint.Digest.Keys, Late: s.Checkpoint.Late, Dead: s.Checkpoint.Dead, IsDrained: s.IsDrained(),
 		Stuck: s.Stuck.Name, StuckSince: s.Stuck.Since, StuckErr: s.Stuck.Cause,
 		StuckIn: s.Stuck.Record.In, StuckOffset: s.Stuck.Record.Offset,
 		Holding: slices.Concat(s.HeldInputs, s.HeldLookups), Unhandled: slices.Clone(s.Unhandled),
-		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, owner.CheckClock(p.host.Host, s.Checkpoint.Clock, p.host.Wall())),
+		Err: cmp.Or(s.Ended, s.Failure, s.LookupsFailure, s.Refused, owner.CheckClock(t.Host, s.Checkpoint.Clock, t.Host.Wall())),
 	}
 	for _, tp := range s.Awaited {
 		if !slices.Contains(s.HeldInputs, tp) {
 			m.Holding = append(m.Holding, tp)
 			m.Awaited = append(m.Awaited, tp)
 		}
-	}
-	if !m.IsLoading && !m.IsReader {
-		m.Inputs = inputMetrics(s, p.host.Shard)
 	}
 	if s.State == nil {
 		m.LoadLeft += s.StateLeft
@@ -89,28 +98,28 @@ func inputMetrics(s *status.Status, shard form.Shard) map[string]stream.InputMet
 	return all
 }
 
-// inputPartitions returns the host's partitions of the inputs that a status knows.
-func (h *host) inputPartitions(s *status.Status) (tps []stream.TopicPartition) {
+// InputPartitions returns a shard's partitions of the inputs that a status knows.
+func InputPartitions(s *status.Status, shard form.Shard) (tps []stream.TopicPartition) {
 	for _, topic := range s.Inputs {
-		tps = append(tps, h.Shard.Partitions(topic.Name, topic.Partitions)...)
+		tps = append(tps, shard.Partitions(topic.Name, topic.Partitions)...)
 	}
 	return tps
 }
 
-// endsOf returns nil after an error.
-func (h *host) endsOf(ctx context.Context, tps []stream.TopicPartition) stream.Offsets {
+// EndsOf returns the end offsets of some partitions, or nil after an error.
+func EndsOf(ctx context.Context, admin stream.Admin, tps []stream.TopicPartition) stream.Offsets {
 	if len(tps) == 0 {
 		return nil
 	}
-	ends, err := h.Admin.EndOffsets(ctx, tps...)
+	ends, err := admin.EndOffsets(ctx, tps...)
 	if err != nil {
 		return nil
 	}
 	return ends
 }
 
-// lagOf returns the number of offsets between the positions and the ends of some partitions, or -1 if it is not known.
-func lagOf(tps []stream.TopicPartition, position unread.Positions, ends stream.Offsets) (lag int64) {
+// LagOf returns the number of offsets between the positions and the ends of some partitions, or -1 if it is not known.
+func LagOf(tps []stream.TopicPartition, position unread.Positions, ends stream.Offsets) (lag int64) {
 	for _, tp := range tps {
 		offset, isKnown := position(tp)
 		if !isKnown || ends == nil {
@@ -121,14 +130,23 @@ func lagOf(tps []stream.TopicPartition, position unread.Positions, ends stream.O
 	return lag
 }
 
-func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
-	s := p.host.Monitor.Read()
+// Settle waits until views see what the task has done so far. It returns an error if the task is loading or stuck, if no owner is
+// known, or if something is due.
+func (t *Task) Settle(ctx context.Context) (client.Settlement, error) { return t.settle(ctx, true) }
+
+// SettleCopy is Settle for a task that is in no group, and so never knows of an owner.
+func (t *Task) SettleCopy(ctx context.Context) (client.Settlement, error) {
+	return t.settle(ctx, false)
+}
+
+func (t *Task) settle(ctx context.Context, needsOwner bool) (client.Settlement, error) {
+	s := t.Host.Monitor.Read()
 	switch {
 	case s.Ended != nil:
 		return client.Settlement{}, fmt.Errorf("its Run has returned: %v", s.Ended)
 	case s.Stuck.Name != "":
 		return client.Settlement{}, fmt.Errorf("it is stuck on %s: %v", s.Stuck.Name, s.Stuck.Cause)
-	case s.IsLoading() || (s.Term == nil && !s.IsStandby && !p.host.Config.ReadOnly):
+	case s.IsLoading() || (needsOwner && s.Term == nil && !s.IsStandby):
 		return client.Settlement{}, fmt.Errorf("it is loading, or has no owner; its last error is %v",
 			cmp.Or(s.GroupFailure, s.Failure, s.LookupsFailure))
 	case s.Term != nil:
@@ -137,8 +155,8 @@ func (p *Processor) Settle(ctx context.Context) (client.Settlement, error) {
 		}
 	}
 	var settled client.Settlement
-	err := p.host.Monitor.Await(ctx, func(s *status.Status) bool {
-		settled = client.Settlement{Checkpoints: map[int]int64{p.host.Shard.Index: s.Checkpoint.Number}, Fired: s.Fired}
+	err := t.Host.Monitor.Await(ctx, func(s *status.Status) bool {
+		settled = client.Settlement{Checkpoints: map[int]int64{t.Host.Shard.Index: s.Checkpoint.Number}, Fired: s.Fired}
 		return s.Checkpoint.Number >= s.Committed
 	})
 	if err != nil {
