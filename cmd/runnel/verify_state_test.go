@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-const canBeMended = "a cache from before the loss can still mend it"
+const canBeRestored = "a cache from before the loss can still restore it"
 
 // bank is a closed directory with the processor "ledger", whose cache is in $TMP/cache. Account number i has the balance i.
 type bank struct {
@@ -112,7 +112,7 @@ func (b *bank) want(line string, status int, isLost bool) string {
 	stdout, stderr, got := b.run(line, "")
 	b.t.Logf("runnel %s\n%s%s", line, stdout, stderr)
 	kit.Eq(b.t, "exit status", got, status)
-	kit.Eq(b.t, "the advice to mend", strings.Contains(stdout, canBeMended), isLost)
+	kit.Eq(b.t, "the advice to mend", strings.Contains(stdout, canBeRestored), isLost)
 	return stdout
 }
 

@@ -223,7 +223,7 @@ func TestDamagedStateTopic(t *testing.T) {
 		kit.Says(r, err, stream.ErrInvalidTopic, "Processor.Erase")
 
 		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.Key(form.KindTable, "sums", "a"))})
-		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "can still mend it")
+		kit.Says(r, r.start(summing).wait(), stream.ErrCorrupt, "can still restore it")
 		streamtest.ProduceRecords(r, r.eng, stateTopic, stream.Record{Key: []byte(form.CheckpointKey), Value: []byte(`{"format":4}`)})
 		kit.Says(r, r.start(summing).wait(), stream.ErrUnsupported, "format 4")
 	})

@@ -96,7 +96,7 @@ func (a For) FromCache(path string, importFlags ...string) string {
 
 // AfterLoss says what to do about a state topic that has lost records. path is as for FromCache.
 func (a For) AfterLoss(path string) string {
-	return "a cache from before the loss can still mend it, so delete none: " + a.FromCache(path) +
+	return "a cache from before the loss can still restore it, so delete none: " + a.FromCache(path) +
 		"; if there is no such cache and no backup, export with --accept-loss in place of --cache"
 }
 

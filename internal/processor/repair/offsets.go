@@ -87,8 +87,8 @@ func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream
 const (
 	inOtherTopic = `the position is in a topic that is not here, so a processor with that input will not start; to read the topic of ` +
 		`that name from its oldest record, delete its lines with "input" and import again`
-	beforeStart = "records after the position have been removed, so the processor will not start, and will say how to go on"
-	afterEnd    = "the position is after the end of the log, as after a restore, so the processor goes on at that end"
+	beforeStart = "records after the position have been removed, so the processor will not start, and will say how to continue"
+	afterEnd    = "the position is after the end of the log, as after a restore, so the processor continues at that end"
 )
 
 // place fits a position to the log. It returns the group's offset, or -1 for none, and one of the notes above, or "". old is the
@@ -130,7 +130,7 @@ func (im *importer) noteDeadLetters(ctx context.Context) {
 	}
 }
 
-// noteMoves notes the partitions in which the processor goes on elsewhere than the source's group is.
+// noteMoves notes the partitions in which the processor continues elsewhere than the source's group is.
 func (im *importer) noteMoves(old, offsets stream.Offsets) {
 	var back, forward []stream.TopicPartition
 	for _, tp := range slices.SortedFunc(maps.Keys(old), stream.TopicPartition.Compare) {

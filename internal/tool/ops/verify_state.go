@@ -115,15 +115,15 @@ func findLoss(ctx context.Context, e *stream.Engine, name string, shard form.Sha
 	if shard.IsOfMany() {
 		where = fmt.Sprint(" in shard ", shard.Index)
 	}
-	mend := advice.For{Name: name, HasShards: shard.IsOfMany()}.AfterLoss("")
+	wayOut := advice.For{Name: name, HasShards: shard.IsOfMany()}.AfterLoss("")
 	checkpoint, err := loadToCheck(ctx, e, name, shard, o)
 	switch {
 	case errors.Is(err, stream.ErrCorrupt):
-		return "has lost state" + where + ", since its records do not add up to its last checkpoint; " + mend, nil
+		return "has lost state" + where + ", since its records do not add up to its last checkpoint; " + wayOut, nil
 	case err != nil:
 		return "", err
 	case givenUp.IsAfter(checkpoint):
-		return "has lost its last commits" + where + ", and would start without them; " + mend, nil
+		return "has lost its last commits" + where + ", and would start without them; " + wayOut, nil
 	}
 	return "", nil
 }
