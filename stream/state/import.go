@@ -59,7 +59,7 @@ type ImportReport struct {
 	// Entries counts the keys of tables, the open windows and the timers. Dropped counts those that the options have left out.
 	Entries int64
 	Dropped int64
-	// Positions counts the partitions in which the processor goes on where the export was made.
+	// Positions counts the partitions in which the processor continues where the export was made.
 	Positions int
 	// Notes are sentences on what is left to do, or may surprise, such as that the source should be deleted.
 	Notes []string

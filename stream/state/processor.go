@@ -28,7 +28,7 @@ type Config struct {
 	// Dir is the directory of the cache (state.dir); "": the state is in memory. With a cache, a start reads only what is new, and the
 	// state may be larger than the memory. The cache may be deleted while the processor is stopped. Processors with different names can
 	// share a directory, but instances of one name cannot. Keep it outside an engine's directory, where it could be mistaken for data.
-	// If the state topic has lost what the cache has, the cache is kept aside as <Name>.kept, and the log says how to get it back.
+	// If the state topic has lost what the cache has, the cache is kept aside as <Name>.kept, and the processor logs how to get it back.
 	//
 	// After a second loss, the earlier cache becomes <Name>.kept-earlier, unless a larger one is there. An instance deletes a kept
 	// cache once all of it has been imported, or when another instance calls Erase. While the topic cannot be loaded, the cache waits
@@ -207,7 +207,7 @@ func (p *Processor) Drain(ctx context.Context) error {
 // Erase deletes the given keys from all tables, windows, timers and joins, and the longer keys that Key makes from them: erasing
 // "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
 // only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
-// a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; the log warns of that.
+// a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; Erase logs a warning then.
 //
 // It also erases the keys in a cache that this instance has kept aside; see Config.Dir. Other instances delete such a cache as a whole.
 //

@@ -18,7 +18,7 @@ const MaxShards = form.MaxShards
 type Misplaced int
 
 const (
-	// WaitIfMisplaced leaves the shard stuck on the record, whatever Config.MaxAttempts is. The log and the metrics name the likely cause.
+	// WaitIfMisplaced leaves the shard stuck on the record, whatever Config.MaxAttempts is. A warning and the metrics name the cause.
 	WaitIfMisplaced Misplaced = iota
 	// RejectMisplaced makes the record a dead letter.
 	RejectMisplaced

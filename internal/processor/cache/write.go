@@ -61,7 +61,7 @@ func (c *pebbleCache) flush() error {
 		return err
 	}
 
-	// The memtable is empty. But until it has been flushed, pebble keeps the log file of each Open, and copies an empty manifest.
+	// The memtable is empty. But until it has been flushed, pebble keeps the write-ahead log of each Open, and copies an empty manifest.
 	flushed, err := c.db.AsyncFlush()
 	if err != nil {
 		return err

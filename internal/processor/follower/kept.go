@@ -27,7 +27,7 @@ type Kept struct {
 	mu     struct {
 		chans.Mutex // it also guards the files, and is held while a purge sleeps
 		reviewed    reviewed
-		reported    []string // the suffixes that the log has named
+		reported    []string // the suffixes that the logger has been told of
 		erasedAt    int64    // the last result of Erase
 		isClosed    bool
 	}
@@ -114,7 +114,7 @@ func (k *Kept) makeRoom() error {
 	return k.dir.rename(keptSuffix, earlierSuffix)
 }
 
-// describe returns what the log says of a cache with the checkpoint own.
+// describe returns the attributes that are logged for a cache with the checkpoint own.
 func (k *Kept) describe(suffix string, own, present form.Checkpoint) []any {
 	name := k.dir.pathOf(suffix)
 	wayBack := "to get it back, " + k.source.Advice().FromCache(name)

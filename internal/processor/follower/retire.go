@@ -11,7 +11,7 @@ import (
 func (s *Store) HasFiles() bool { return s.dir.pathOf(stateSuffix) != "" }
 
 // Retire deletes the cache of a shard that has gone to other instances. It reports false instead if the instance has state that the
-// log lacks. The instance must then go on following the shard, so that this state is kept aside, and erasures reach it.
+// log lacks. The instance must then keep following the shard, so that this state is kept aside, and erasures reach it.
 func (s *Store) Retire(ctx context.Context) (isRetired bool, _ error) {
 	s.Close()
 	if s.keepsPrevious() {

@@ -208,7 +208,7 @@ func Unescape(part string) string {
 	return unescaper.Replace(part)
 }
 
-// JoinParts is state.Key.
+// JoinParts makes one key of several parts. It escapes them, so that SplitParts gets them back.
 func JoinParts(parts []string) string {
 	key := make([]byte, 0, UsualKeyBytes)
 	for i, part := range parts {
@@ -220,7 +220,7 @@ func JoinParts(parts []string) string {
 	return string(key)
 }
 
-// SplitParts is state.Parts.
+// SplitParts undoes JoinParts.
 func SplitParts(key string) []string {
 	parts := strings.Split(key, Separator)
 	for i, part := range parts {

@@ -38,7 +38,7 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	case failure == nil:
 		l.noteHandled(s)
 		return true, nil
-	case errors.Is(failure, cache.ErrEnded):
+	case errors.Is(failure, cache.ErrEnded): // the subject is not to blame, and the next term loads the state again
 		return false, failure
 	case ctx.Err() != nil: // the end of ctx may be why it has failed
 		return false, nil

@@ -82,11 +82,12 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
 		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs), RuledOut: last.RuledOut, Erased: last.Erased,
 	}
+	// The format is raised only when a feature needs it, so that an older release can still open any other state.
 	if t.state.HasUsedWall() || t.clock.Drain != "" {
 		b.checkpoint.Format = max(last.Format, form.TimeFormat)
 	}
 	b.checkpoint.SetShards(t.host.Shard.Count)
-	if last.Number == 0 {
+	if last.Number == 0 { // the first commit of a new state
 		b.checkpoint.History = form.NewID()
 		b.checkpoint.StartedAt = t.host.Wall()
 	}
@@ -103,7 +104,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 
 // freesSpace reports whether a batch erases keys or leaves fewer than before, and writes little else. It needs the batch's records.
 func (b *batch) freesSpace(before form.Digest) bool {
-	const mostValueBytes = 4 << 10
+	const mostValueBytes = 4 << 10 // room for positions and counters, but not for a state that grows
 	if len(b.output) > 0 || (b.checkpoint.Digest.Keys >= before.Keys && b.erasedAt == 0) {
 		return false
 	}

@@ -99,7 +99,7 @@ func (c *Call) Produce(r stream.Record, createsTopic bool) {
 func (c *Call) addOutput(r stream.Record, createsTopic bool) {
 	b := c.term.open
 	if b.output == nil {
-		b.output = make([]stream.Record, 0, c.term.lastOutputs*5/4)
+		b.output = make([]stream.Record, 0, c.term.lastOutputs*5/4) // a quarter more than the last batch, so that it seldom grows
 	}
 	b.output = append(b.output, r)
 	if createsTopic && !slices.Contains(c.topics, r.Topic) {

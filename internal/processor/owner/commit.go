@@ -40,7 +40,7 @@ func (c *committer) commitAll(ctx context.Context, limit int) {
 	for isLast := false; !isLast; {
 		isLast = !c.awaitWork()
 		c.term.callers.gather()
-		limit = min(2*limit, maxBatchCalls)
+		limit = min(2*limit, maxBatchCalls) // a term that has begun with a small batch, to find a refused call, speeds up again
 		b, err := c.term.seal(limit, isLast)
 		if b != nil {
 			err = c.commit(ctx, b)
@@ -76,6 +76,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	offset, err := c.transact(ctx, b)
 	c.host.txnSize.Ended(b.bytes, time.Since(began), err)
 	if b.outcome != stream.TxnCommitted {
+		// The cache must not get changes that the log may lack. If they were committed after all, the next term loads them.
 		b.err = err
 		c.failed = b
 		c.term.end(err) // before the callers wake up, and look for the next term
@@ -107,6 +108,7 @@ func (c *committer) transact(ctx context.Context, b *batch) (offset int64, err e
 	plan := c.planOf(b)
 	txn, err := c.producer.Begin(plan.Mark(ctx))
 	if err != nil {
+		// No transaction of this producer is open, so there is nothing to abort that could make it usable again.
 		b.hasLostProducer = true
 		return 0, err
 	}
@@ -117,12 +119,15 @@ func (c *committer) transact(ctx context.Context, b *batch) (offset int64, err e
 		return offset, nil
 	}
 
+	// The abort can settle an unknown outcome either way. If it finds the transaction committed, the batch counts.
 	abortErr := txn.Abort(ctx)
 	b.outcome = client.AfterAbort(b.outcome, abortErr)
+	// A call is blamed only if the batch is known to have had no effect.
 	b.isRefused = b.outcome == stream.TxnAborted && c.isRefusal(ctx, b, err)
 	if b.isRefused && errors.Is(err, stream.ErrUnknownTopic) {
 		err = fmt.Errorf("%w; Tx.Produce needs a topic that exists", err)
 	}
+	// After a failed abort the transaction may still be open, and only a new producer ends it.
 	b.hasLostProducer = stream.IsFatal(err) || (abortErr != nil && b.outcome != stream.TxnCommitted)
 	if b.hasLostProducer && abortErr != nil {
 		err = fmt.Errorf("%w; the abort has failed too: %w", err, abortErr)
@@ -168,7 +173,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 		output.Produce(ctx, &b.output[i], callback)
 	}
 	record := stream.Record{Topic: c.host.Config.StateTopic()}
-	if b.freesSpace(c.store.Mark().Checkpoint.Digest) {
+	if b.freesSpace(c.store.Mark().Checkpoint.Digest) { // the header lets these records through when the disk is nearly full
 		record.Headers = []stream.Header{{Key: kafka.HeaderDeletes}}
 	}
 	for record.Key, record.Value = range b.records.All() {
@@ -180,7 +185,7 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 		}
 	}
 	if unconfirmed.IsNeeded {
-		if len(b.output) > 0 {
+		if len(b.output) > 0 { // the checkpoint needs the offsets of the output, which only the callbacks tell
 			if err := c.producer.Flush(ctx); err != nil {
 				return 0, err
 			}
@@ -188,12 +193,14 @@ func (c *committer) send(ctx context.Context, txn stream.Txn, b *batch, unconfir
 		b.checkpoint.Unconfirmed = starts.after(unconfirmed)
 	}
 
+	// The checkpoint comes last, so that a reader which has it has the whole transaction.
 	record.Key = []byte(form.CheckpointKey)
 	record.Value = b.checkpoint.Encode()
 	receipt, err := txn.ProduceSync(ctx, &record)
 	if err != nil {
 		return 0, err
 	}
+	// The batch must lie after the last checkpoint. Otherwise the log no longer has the state on which these changes build.
 	if first := receipt.Offset - int64(b.checkpoint.Records); first <= c.store.Mark().Offset {
 		return 0, fmt.Errorf("%s has lost its end: it continues at offset %d, and had a checkpoint at %d",
 			record.Topic, first, c.store.Mark().Offset)
@@ -214,6 +221,7 @@ func (c *committer) commitUntilKnown(ctx context.Context, txn stream.Txn) (outco
 		err := txn.Commit(ctx)
 		outcome = client.AfterCommit(outcome, err)
 		mayPass := stream.IsRetriable(err) || (errors.Is(err, stream.ErrOutcomeUnknown) && !stream.IsFatal(err) && !stream.NeedsAbort(err))
+		// An unknown outcome has no limit of tries, since giving up would leave the callers of Update without an answer.
 		isOutOfTries := outcome == stream.TxnAborted && tries >= commitTries
 		if !mayPass || isOutOfTries {
 			return outcome, err

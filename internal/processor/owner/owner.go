@@ -127,18 +127,19 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	b := c.failed
 	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && len(o.program.inputs) > 0
 	switch {
-	case b == nil && fault.IsAny(cause, errNewPartitions, errWallWentBack):
-	case b == nil:
+	case b == nil && fault.IsAny(cause, errNewPartitions, errWallWentBack): // the term was ended only to begin anew
+	case b == nil: // no commit has failed, so a new term would meet the same cause
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
 		return fmt.Errorf("%w: %w", fault.ErrNotOwner, b.err)
-	case b.hasLostProducer:
+	case b.hasLostProducer: // only Run.Serve makes a new one
 		return b.err
 	case b.isRefused && b.calls > 1:
+		// The error does not say which call made the record. Each refusal quarters the batch, until that call is alone in one.
 		o.batchLimit = max(b.calls/4, 1)
 	case b.isRefused && b.subject != nil:
 		o.failures.noteRefusal(b)
-	case b.isRefused && b.hasUpdates:
+	case b.isRefused && b.hasUpdates: // its caller gets the error
 		o.host.Logger.Warn("a record of an Update was refused, so other calls run again", "error", b.err)
 	case fault.IsPermanent(b.err):
 		return b.err

@@ -39,7 +39,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 	if err != nil {
 		return nil, err
 	}
-	if len(committed) > 0 && o.store.Mark().Offset < 0 {
+	if len(committed) > 0 && o.store.Mark().Offset < 0 { // to continue there would compute with a state that lacks the records before
 		return nil, o.errNoState(topic.Name)
 	}
 
@@ -101,7 +101,7 @@ func (s *start) choose(ctx context.Context) (int64, error) {
 	case s.committed == nil && s.stored != nil:
 		return 0, s.refuse("has been moved or created again, and the group has no offset in it; to continue at offset N, " +
 			s.host.resetAdvice(s.tp, "--to-offset N"))
-	case s.committed == nil && s.isAdded:
+	case s.committed == nil && s.isAdded: // all its records are owed, so one that has been removed must cause an error
 		return 0, nil
 	case s.committed == nil:
 		return s.oldest(ctx)
@@ -134,10 +134,10 @@ func (s *start) compare(ctx context.Context) (int64, error) {
 	switch {
 	case committed == stored, committed < stored && isUntouched: // a cluster may show the last commit later
 		return stored, nil
-	case isUntouched:
+	case isUntouched: // the processor has committed this offset, together with a state that is gone
 		return 0, s.refuse(fmt.Sprintf("was read up to offset %d, but the state has lost all after offset %d; to read those records "+
 			"again, %s", committed, stored, s.host.resetAdvice(s.tp, fmt.Sprint("--to-offset ", stored))))
-	case committed > stored:
+	case committed > stored: // an operator skips records
 		return s.adoptCommitted(), nil
 	}
 

@@ -16,7 +16,7 @@ const forwardedHeader = "runnel.forwarded"
 // processor's dead letters. Its source has had higher offsets since, so a handler would drop it as a repeat. It therefore gets a source
 // of its own. Other readers of the topic have counted the original, and rightly drop it.
 func (c *Call) HeadersForHandler(headers []stream.Header) []stream.Header {
-	if len(headers) < 3 {
+	if len(headers) < 3 { // such a record has at least the three headers that are looked for below
 		return headers
 	}
 	var group, message []byte

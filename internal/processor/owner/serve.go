@@ -85,7 +85,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 	last := o.store.Mark().Checkpoint
 	o.outputs.expect(last.Outputs...)
 	t := &term{
-		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.Config.Name, Term: rand.Uint64() | 1},
+		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.Config.Name, Term: rand.Uint64() | 1}, // 0 is no term
 		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: o.host.newBatch(o.batchLimit), checkpoint: last,
 		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
 		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
@@ -144,6 +144,7 @@ func idleMillis(idle time.Duration) int64 {
 
 // serve runs a term, and returns why it has ended. What the calls have done by then is committed, unless a commit has failed.
 func (o *owner) serve(t *term, c *committer) error {
+	// The last batch is committed after the term has ended, for up to poll.StopTimeout.
 	committing, giveUp := context.WithCancel(context.WithoutCancel(t.ctx))
 	defer giveUp()
 	var background sync.WaitGroup
@@ -167,7 +168,7 @@ func (o *owner) serve(t *term, c *committer) error {
 
 func (o *owner) admitUpdates(t *term) {
 	if o.defersUpdates {
-		chans.Sleep(t.ctx, 2*MaxBatchAge)
+		chans.Sleep(t.ctx, 2*MaxBatchAge) // enough for the loop to fill and seal a batch without them
 	}
 	o.host.Monitor.SetTerm(t)
 }

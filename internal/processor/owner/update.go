@@ -29,12 +29,13 @@ func (w *Writer) Update(ctx context.Context, fn func(context.Context, *Call) err
 			return err
 		}
 		u, err := t.update(ctx, fn, isAlone)
-		if errors.Is(err, errTermEnded) {
+		if errors.Is(err, errTermEnded) { // fn has had no effect, and runs in the next term
 			continue
 		}
 		if err != nil {
 			return err
 		}
+		// Even a call that has only read waits for a batch, since its result may rest on changes that are not committed yet.
 		if u.batch == nil || sabotage.On(sabotage.UpdateReturnsEarly) {
 			return u.result
 		}
@@ -43,7 +44,7 @@ func (w *Writer) Update(ctx context.Context, fn func(context.Context, *Call) err
 		t.callers.waiting.Add(1)
 		err = t.awaitOutcome(ctx, b)
 		t.callers.waiting.Add(-1)
-		if err != nil && u.hasEffect {
+		if err != nil && u.hasEffect { // the changes stay in the batch, which may still commit
 			return kafka.OutcomeUnknown(err)
 		} else if err != nil {
 			return err
@@ -52,7 +53,7 @@ func (w *Writer) Update(ctx context.Context, fn func(context.Context, *Call) err
 		case b.outcome == stream.TxnCommitted:
 			return u.result
 		case b.err == nil || !u.hasEffect: // it has seen changes that are undone
-		case b.outcome == stream.TxnUnknown:
+		case b.outcome == stream.TxnUnknown: // to run fn again could apply it twice
 			return kafka.OutcomeUnknown(b.err)
 		case (b.isRefused || errors.Is(b.err, stream.ErrFull)) && b.calls > 1: // the record may be another call's
 			isAlone = true

@@ -15,7 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// ErrConflict is state.ErrImportConflict.
+// ErrConflict refuses an import unless one of the Options allows it. The error names that option.
 var ErrConflict = errors.New("the import would lose or repeat work")
 
 const forceHint = "add --force (ImportOptions.Force)"

@@ -86,7 +86,7 @@ type importer struct {
 	notes      []string
 }
 
-// Import is state.Import.
+// Import writes the file in r into the state of a processor that is stopped, in the steps of the package doc.
 func Import(ctx context.Context, c stream.Client, name string, r io.Reader, o Options, progress look.Progress) (Report, error) {
 	target := follower.NewSource(c, name, o.Logger, progress.OfOffsets("reading the old state"))
 	if err := errors.Join(fault.CheckName(name), o.validate(target.Wall())); err != nil {

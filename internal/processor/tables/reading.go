@@ -105,7 +105,7 @@ func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
 	return entry, ok && !r.hasExpired(kind, entry)
 }
 
-// key is form.Key.
+// key returns the stored form of a key. In a call, the workspace interns it.
 func (r *Reading) key(kind form.Kind, name, key string) string {
 	if r.work == nil {
 		return form.Key(kind, name, key)

@@ -53,7 +53,7 @@ func (c *Writing) Keep() { c.state.due.noteCall(c.state.work.undo) }
 // RollBack undoes the call's changes.
 func (c *Writing) RollBack() { c.state.work.rollBack() }
 
-// Now is state.Tx.Now.
+// Now returns the processor's clock as the call sees it.
 func (c *Writing) Now() time.Time { return form.Time(c.now) }
 
 // Scratch returns an empty buffer for a codec. It is the same buffer each time.

@@ -16,7 +16,7 @@ type Merge struct {
 	HasFeedback bool
 	// IsStrict is state.Config.Strict. Set it before the first record.
 	IsStrict bool
-	// NoImportWait is state.Config.NoImportWait.
+	// NoImportWait turns off the wait for the other partitions of an import (imports.go).
 	NoImportWait bool
 
 	clock      *Clock

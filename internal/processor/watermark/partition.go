@@ -31,7 +31,7 @@ type Topic struct {
 // Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
 type Partition struct {
 	Topic *Topic
-	// MaxDelay is state.Input.MaxDelay.
+	// MaxDelay is how far the partition may lag, and still hold the clock (delay.go).
 	MaxDelay int64
 	// Newest is the latest time of a record that was handled, or form.None. Set it before NewMerge.
 	Newest int64
