@@ -25,7 +25,7 @@ step_short() {
   local failed=0
   in_tests ./... || failed=1
   test_only -tags benchtests ./bench/... || failed=1
-  in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippets|TestTutorial' -long || failed=1
+  in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippet|TestTutorial' -long || failed=1
   in_tests ./lint -run 'TestOtherSystems|TestPeers' -long || failed=1
   return "$failed"
 }

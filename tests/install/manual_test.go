@@ -52,7 +52,7 @@ var (
 // An example after the line "<!-- from FILE -->" must instead be part of that file, which has tests of its own.
 func TestManualExamplesCompile(t *testing.T) {
 	r := readReadme(t)
-	ownTests := append(r.snippets, r.program) // TestReadmeProgram and TestReadmeSnippets build these
+	ownTests := []string{r.snippet, r.program} // TestReadmeProgram and TestReadmeSnippet build these
 	var examples strings.Builder
 	excerpts := 0
 	for _, page := range pages(t) {

@@ -24,14 +24,14 @@ func TestReadmeProgram(t *testing.T) {
 	wantOutputs(t, r.program, r.outputs...)
 }
 
-// The README's snippets work when they are pasted at the end of main, as it tells the reader to do.
-func TestReadmeSnippets(t *testing.T) {
+// The README's snippet works when it is pasted at the end of main, as it tells the reader to do.
+func TestReadmeSnippet(t *testing.T) {
 	kit.LongOnly(t, "links a program")
 	r := readReadme(t)
 	const streamImport, endOfMain = `"` + module + `/stream"`, "}\n\nfunc check("
-	imports := fmt.Sprintf("%s\n%q\n%q", streamImport, module+"/stream/job", module+"/stream/state")
-	program := strings.NewReplacer(streamImport, imports, endOfMain, strings.Join(r.snippets, "")+endOfMain).Replace(r.program)
-	wantOutputs(t, program, r.outputs[0]+"\npaid for 2 apples <nil>\n3 true", r.outputs[1]+"\npaid for 2 apples <nil>\n6 true")
+	imports := fmt.Sprintf("%s\n%q", streamImport, module+"/stream/job")
+	program := strings.NewReplacer(streamImport, imports, endOfMain, r.snippet+endOfMain).Replace(r.program)
+	wantOutputs(t, program, r.outputs[0]+"\npaid for 2 apples <nil>", r.outputs[1]+"\npaid for 2 apples <nil>")
 }
 
 // wantOutputs builds a program, and runs it once for each output, always in the same directory.
@@ -66,7 +66,7 @@ type readme struct {
 	local      [][]string // commands that take the place of the last of those, for a copy in ../runnel
 	run        []string   // command that runs the program
 	program    string     // from the README
-	snippets   []string   // from the README, to be pasted into the program
+	snippet    string     // from the README, to be pasted into the program
 	outputs    []string   // of the first and the second run
 	quickstart []string   // command that counts the lines of the program
 }
@@ -82,7 +82,7 @@ func readReadme(t *testing.T) readme {
 		}
 		return found
 	}
-	code := find("README.md", "go blocks", "(?s)```go\n(.+?)```", 5)
+	code := find("README.md", "go blocks", "(?s)```go\n(.+?)```", 4)
 	scripts := find(installPage, "sh blocks", "(?s)```sh\n(.+?)```", 3)
 	steps := commands(scripts[0])
 	return readme{
@@ -90,7 +90,7 @@ func readReadme(t *testing.T) readme {
 		local:      commands(scripts[1]),
 		run:        steps[len(steps)-1],
 		program:    code[0],
-		snippets:   code[1:3],
+		snippet:    code[1],
 		outputs:    find(installPage, "outputs", "`(order [^`]+)`", 2),
 		quickstart: commands(scripts[2])[0],
 	}
