@@ -380,9 +380,9 @@ func (t *txn) resolveDoubt() error {
 	landed := ok && sameRecord(stored, *t.inDoubt)
 	t.inDoubt = nil
 	if !ok {
+		// The id has no record. If it had one, the write in doubt was the deletion in Expire, and has taken effect. Otherwise it was
+		// the id's first write, and has not.
 		if State(t.record().State) != none {
-			// The id has no record. If it had one, the write in doubt was the deletion in Expire, and has taken effect. Otherwise it was
-			// the id's first write, and has not.
 			t.evict()
 			return errEvicted
 		}

@@ -141,7 +141,7 @@ func (of *Offsets) lowerIfLost(ctx context.Context, id group.Identity, c *Commit
 	}
 	loss, err := c.Partition.lastLoss()
 	if err != nil || max(c.LeaderEpoch, 0) >= loss.Epoch {
-		// There has been no loss since the commit's epoch.
+		// The last loss cannot be read, or there has been none since the commit's epoch.
 		return err
 	}
 	sure := pastEnd && c.LeaderEpoch > 0

@@ -13,7 +13,7 @@ import (
 type Config = instance.Config
 
 // Processor is what a state.Processor calls, which documents the methods. It is a plain processor, a shard, a reader, or a reader
-// of one shard. New and NewShards decide which, and no other code asks.
+// of one shard. New and NewShards decide which.
 type Processor interface {
 	Instance() *instance.Instance
 	HandleInput(topic string, input owner.Input)

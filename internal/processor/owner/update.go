@@ -17,7 +17,8 @@ import (
 // maxUpdateTries is how many commits of an Update may fail before it returns their error.
 const maxUpdateTries = 5
 
-// Update calls fn in the present term, and returns once its changes are committed. If the commit fails, fn runs again in the next.
+// Update calls fn in the present term, and returns once its changes are committed. If the commit is aborted, fn may run again in
+// the next term. After an unknown outcome, a call that has written never does.
 func (w *Writer) Update(ctx context.Context, fn func(context.Context, *Call) error) error {
 	if err := w.host.CheckCaller(ctx, "Update"); err != nil {
 		return err

@@ -58,7 +58,7 @@ type Progress struct {
 	Stuck      Stuck
 }
 
-// Term is the time from an owner's load of the state to its first failed commit.
+// Term lasts from an owner's load of the state until a commit fails, or the owner stops or loads the state again.
 type Term interface {
 	// Settle waits for the commit of all calls so far. It returns an error if something is due.
 	Settle(ctx context.Context) error

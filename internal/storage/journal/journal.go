@@ -184,7 +184,7 @@ func (j *Journal) groupWithRoom(n int) *SyncGroup {
 func (j *Journal) changeFileIfDue() {
 	m := &j.mu
 	current, older := &m.generations[m.current], &m.generations[1-m.current]
-	// A file that is smaller than four times minGeneration is left after a quarter of its size.
+	// If fileBytes is below four times minGeneration, a generation ends at a quarter of it.
 	if older.obsolete && current.end >= min(minGeneration, j.fileBytes/4) {
 		j.assertUnneeded(1 - m.current)
 		*older = generation{number: current.number + 1}
