@@ -8,6 +8,9 @@
 //	shardReaders   several tasks behind a router, which only follow (reader_shards.go)
 //	reader         one task or shardReaders, whichever fits the stored state, shown as one (reader.go, merged.go)
 //
+// The application gets a shard or a shardReader for each task of a router. Both kinds of readers share readOnly. A single shard is a
+// plain processor or a reader, wrapped in oneShard.
+//
 // Each of the packages below imports only those that come after it in this list:
 //
 //	task        one state: its cache, its roles, and the calls that wait for it

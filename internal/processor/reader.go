@@ -104,7 +104,7 @@ func (r *reader) Wait(ctx context.Context, receipt stream.Receipt) error {
 		if shards == nil {
 			return r.wait(ctx, receipt)
 		}
-		return shards.members[0].Wait(ctx, receipt) // any shard passes it on
+		return shards.handles[0].Wait(ctx, receipt) // any shard passes it on
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 type shardReaders struct{ *router }
 
 func newShardReaders(in *instance.Instance, hosts []*instance.Host) *shardReaders {
-	return &shardReaders{newRouter(in, hosts, func(r *router, t *task.Task) member { return &shardReader{newReadOnly(t), r} })}
+	return &shardReaders{newRouter(in, hosts, func(r *router, t *task.Task) handle { return &shardReader{newReadOnly(t), r} })}
 }
 
 func (s *shardReaders) Run(ctx context.Context) error { return s.run(ctx, s.followAll) }
@@ -32,7 +32,7 @@ func (s *shardReaders) CatchUp(ctx context.Context) error {
 	if err := s.host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	return together(ctx, s.tasks, func(t *task.Task, ctx context.Context) error { return s.members[t.Host.Shard.Index].CatchUp(ctx) })
+	return s.catchUpEach(ctx, s.tasks)
 }
 
 func (*shardReaders) Drain(context.Context) error           { return errReadOnly("Drain") }

@@ -24,11 +24,11 @@ type router struct {
 	// runs lets one call of Run through at a time. Nothing is registered in it.
 	runs    *task.Registry
 	tasks   []*task.Task
-	members []member // each has the task of the same number
+	handles []handle // each wraps the task of the same number
 }
 
-// member is a shard, or the reader of one.
-type member interface {
+// handle is what the application gets for one task: a shard, or the reader of one.
+type handle interface {
 	Processor
 	Settle(ctx context.Context) (client.Settlement, error)
 	MetricsAt(s *status.Status) stream.ProcessorMetrics
@@ -36,20 +36,20 @@ type member interface {
 
 var errShardAlone = fault.Invalid("a shard does not run by itself; call Run of its Shards")
 
-// newRouter returns a router with a task for each host, which newMember wraps.
-func newRouter(in *instance.Instance, hosts []*instance.Host, newMember func(*router, *task.Task) member) *router {
+// newRouter returns a router with a task for each host, which wrap wraps.
+func newRouter(in *instance.Instance, hosts []*instance.Host, wrap func(*router, *task.Task) handle) *router {
 	r := &router{host: in.Shared, runs: task.NewRegistry(in.Shared)}
 	for _, h := range hosts {
 		t := task.New(h)
 		r.tasks = append(r.tasks, t)
-		r.members = append(r.members, newMember(r, t))
+		r.handles = append(r.handles, wrap(r, t))
 	}
 	return r
 }
 
 func (r *router) All() (all []Processor) {
-	for _, m := range r.members {
-		all = append(all, m)
+	for _, h := range r.handles {
+		all = append(all, h)
 	}
 	return all
 }
@@ -79,6 +79,11 @@ func (r *router) Ready(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// catchUpEach calls CatchUp of the handles of some tasks at once.
+func (r *router) catchUpEach(ctx context.Context, tasks []*task.Task) error {
+	return together(ctx, tasks, func(t *task.Task, ctx context.Context) error { return r.handles[t.Host.Shard.Index].CatchUp(ctx) })
 }
 
 // roleGiver gives each shard its roles, until ctx ends or an error is permanent.

@@ -23,9 +23,9 @@ var _ look.Instance = (*router)(nil)
 func (r *router) IsOwner() bool  { return slices.ContainsFunc(r.tasks, (*task.Task).IsOwner) }
 func (r *router) HasEnded() bool { return r.host.Monitor.Read().Ended != nil }
 
-// bestInformed returns the tasks and their members, each from the instance on this client that owns the shard, or else from this one.
-func (r *router) bestInformed() ([]*task.Task, []member) {
-	tasks, members := slices.Clone(r.tasks), slices.Clone(r.members)
+// bestInformed returns the tasks and their handles, each from the instance on this client that owns the shard, or else from this one.
+func (r *router) bestInformed() ([]*task.Task, []handle) {
+	tasks, handles := slices.Clone(r.tasks), slices.Clone(r.handles)
 	for _, listed := range internals.ProcessorsOf(r.host.Client).Named(r.host.Config.Name) {
 		other, ok := listed.(*router)
 		if !ok || other == r || len(other.tasks) != len(tasks) {
@@ -34,11 +34,11 @@ func (r *router) bestInformed() ([]*task.Task, []member) {
 		for i, t := range other.tasks {
 			if t.IsOwner() {
 				tasks[i] = t
-				members[i] = other.members[i]
+				handles[i] = other.handles[i]
 			}
 		}
 	}
-	return tasks, members
+	return tasks, handles
 }
 
 // Explain explains the shard of a partition, or without a topic the first that has something to say.
@@ -67,7 +67,7 @@ func (r *router) Settle(ctx context.Context) (client.Settlement, error) {
 		if shown.IsElsewhere() {
 			continue
 		}
-		settled, err := r.members[i].Settle(ctx)
+		settled, err := r.handles[i].Settle(ctx)
 		if err == nil && shown.IsMoving {
 			err = errors.New("it is about to move to another instance")
 		}
@@ -92,12 +92,12 @@ func (r *router) Metrics(ctx context.Context) stream.ProcessorMetrics {
 	if shared.Lookups == nil {
 		all.LoadLeft = shared.LookupsLeft
 	}
-	tasks, members := r.bestInformed()
+	tasks, handles := r.bestInformed()
 	for i, t := range tasks {
 		shown := t.Host.Monitor.Read()
 		m := stream.ProcessorMetrics{IsElsewhere: true, Lag: -1}
 		if !shown.IsElsewhere() {
-			m = members[i].MetricsAt(&shown)
+			m = handles[i].MetricsAt(&shown)
 		}
 		if !m.IsReader {
 			m.Owner = shown.PlannedOwner

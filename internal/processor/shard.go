@@ -41,19 +41,17 @@ func (s *shard) Wait(ctx context.Context, receipt stream.Receipt) error {
 	})
 }
 
-func (s *shard) CatchUp(ctx context.Context) error { return s.router.catchUp(s.Task, ctx) }
-
-func (s *shard) Erase(ctx context.Context, keys []string) error { return eraseIn(ctx, s.Task, keys) }
-
-// catchUp is CatchUp for one shard that writes. It goes by the instance's copy, or by the group's offsets while there is none.
-func (r *router) catchUp(t *task.Task, ctx context.Context) error {
-	if err := t.Host.CheckCaller(ctx, "CatchUp"); err != nil {
+// CatchUp goes by the instance's copy of the shard, or by the group's offsets while there is none.
+func (s *shard) CatchUp(ctx context.Context) error {
+	if err := s.Host.CheckCaller(ctx, "CatchUp"); err != nil {
 		return err
 	}
-	return t.WithReason(ctx, t.Host.Monitor.InRole(ctx, func(ctx context.Context, role *status.Role) error {
+	return s.WithReason(ctx, s.Host.Monitor.InRole(ctx, func(ctx context.Context, role *status.Role) error {
 		if role.Duty == status.None {
-			return r.catchUpByGroup(ctx, t.Host)
+			return s.router.catchUpByGroup(ctx, s.Host)
 		}
-		return t.AwaitInputs(ctx)
+		return s.AwaitInputs(ctx)
 	}))
 }
+
+func (s *shard) Erase(ctx context.Context, keys []string) error { return eraseIn(ctx, s.Task, keys) }

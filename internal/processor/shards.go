@@ -19,7 +19,7 @@ import (
 type shards struct{ *router }
 
 func newShards(in *instance.Instance, hosts []*instance.Host) *shards {
-	return &shards{newRouter(in, hosts, func(r *router, t *task.Task) member { return &shard{t, r} })}
+	return &shards{newRouter(in, hosts, func(r *router, t *task.Task) handle { return &shard{t, r} })}
 }
 
 func (s *shards) Run(ctx context.Context) error { return s.run(ctx, s.stayInGroup) }
@@ -49,7 +49,7 @@ func (s *shards) CatchUp(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	return together(ctx, held, s.catchUp)
+	return s.catchUpEach(ctx, held)
 }
 
 // held returns the shards of which the instance should have a copy.

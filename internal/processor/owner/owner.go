@@ -132,7 +132,7 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 		return cause
 	case b.hasLostProducer && errors.Is(b.err, stream.ErrFenced):
 		return fmt.Errorf("%w: %w", fault.ErrNotOwner, b.err)
-	case b.hasLostProducer: // only Run.Serve makes a new one
+	case b.hasLostProducer: // only Terms.Serve makes a new one
 		return b.err
 	case b.isRefused && b.calls > 1:
 		// The error does not say which call made the record. Each refusal quarters the batch, until that call is alone in one.

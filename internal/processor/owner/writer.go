@@ -30,7 +30,7 @@ type host struct {
 	waits   atomic.Int64 // see BeginWait
 }
 
-// NewWriter returns a writer that has no term before Run.Serve.
+// NewWriter returns a writer that has no term before Terms.Serve.
 func NewWriter(h *instance.Host) *Writer {
 	txnSize := internals.TxnSizeFor(h.Client, h.Config.Producer.TransactionTimeout)
 	return &Writer{host: &host{Host: h, txnSize: txnSize}, erasing: make(chans.Mutex, 1)}
@@ -56,8 +56,8 @@ func (w *Writer) BeginWait() { w.host.waits.Add(1) }
 // EndWait undoes one BeginWait.
 func (w *Writer) EndWait() { w.host.waits.Add(-1) }
 
-// Run is what the owners of one call of Run share. Only that goroutine, or the committer in its place, uses it.
-type Run struct {
+// Terms is what the owners of one call of Run share. Only that goroutine, or the committer in its place, uses it.
+type Terms struct {
 	host     *host
 	program  *Program
 	store    *follower.Store
@@ -66,17 +66,17 @@ type Run struct {
 	wallWait wallWait
 }
 
-// NewRun prepares to run a program on the state in a store. f is the store's follower, with which each term begins.
-func (w *Writer) NewRun(program *Program, store *follower.Store, f *follower.Follower) *Run {
-	return &Run{host: w.host, program: program, store: store, follower: f, outputs: expectedOutputs{}}
+// NewTerms prepares to run a program on the state in a store. f is the store's follower, with which each term begins.
+func (w *Writer) NewTerms(program *Program, store *follower.Store, f *follower.Follower) *Terms {
+	return &Terms{host: w.host, program: program, store: store, follower: f, outputs: expectedOutputs{}}
 }
 
 // Serve fences the last owner, and runs terms until ctx ends or the instance cannot continue as the owner. The error matches
 // fault.ErrNotOwner if another instance has written to the state.
-func (r *Run) Serve(ctx context.Context, m status.Membership) error {
+func (ts *Terms) Serve(ctx context.Context, m status.Membership) error {
 	o := &owner{
-		host: r.host, program: r.program, store: r.store, follower: r.follower, membership: m, outputs: r.outputs, wallWait: &r.wallWait,
-		failures: failures{host: r.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
+		host: ts.host, program: ts.program, store: ts.store, follower: ts.follower, membership: m, outputs: ts.outputs,
+		wallWait: &ts.wallWait, failures: failures{host: ts.host}, batchLimit: maxBatchCalls, needsCheckpoint: true,
 	}
 	return o.runTerms(ctx)
 }

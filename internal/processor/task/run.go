@@ -16,7 +16,7 @@ type Run struct {
 	host     *instance.Host
 	store    *follower.Store
 	follower *follower.Follower
-	terms    *owner.Run
+	terms    *owner.Terms
 	purging  sync.WaitGroup
 }
 
@@ -49,7 +49,7 @@ func (t *Task) RunAlone(outer context.Context, program *owner.Program, work func
 func (t *Task) Open(ctx context.Context, program *owner.Program, dir *follower.Directory) *Run {
 	r := &Run{host: t.Host, store: follower.NewStore(t.Host.Source, dir)}
 	r.follower = follower.New(r.store)
-	r.terms = t.Writer.NewRun(program, r.store, r.follower)
+	r.terms = t.Writer.NewTerms(program, r.store, r.follower)
 	hasFiles := r.host.Shard.IsOfMany() && r.store.HasFiles() // only a group of shards asks
 	r.host.Monitor.OpenStore(r.store.Kept, hasFiles)
 	r.purging.Go(func() { r.store.PurgeAfterErasures(ctx) })
