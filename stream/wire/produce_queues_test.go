@@ -71,6 +71,7 @@ func TestCommitWaitsForAQueue(t *testing.T) {
 		internals.Broker(s.eng).Queues().SetLimits(ledger.TinyLimits(3))
 		s.newQueue(0)
 		p := s.produceJobsInTxn(repeats)
+		synctest.Wait() // a round that has begun before the commit would report that the queue has caught up
 		s.is("commit", s.endTxn(0, p, true).ErrorCode, nil)
 		if read := s.eng.Metrics().Queues["q"].Duplicates; read < repeats-15 {
 			t.Fatalf("the queue has read %d of %d committed records", read, repeats)

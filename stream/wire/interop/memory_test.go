@@ -63,9 +63,10 @@ func TestKafkaGoJoinsBeforeItsTopic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := streamtest.Kafka(t)
 		streamtest.SetWaitLimit(t, time.Minute)
+		syncs := k.Watch(t, streamtest.Match{Kind: "SyncGroup"}) // the reader joins as soon as it is made
 		r := kafka.NewReader(kafka.ReaderConfig{Brokers: []string{k.Addr}, Dialer: &kafka.Dialer{DialFunc: k.Dial}, GroupID: "g", Topic: "t"})
 		defer r.Close()
-		k.Watch(t, streamtest.Match{Kind: "SyncGroup"}).Wait(t, 1)
+		syncs.Wait(t, 1)
 		streamtest.Produce(t, k.Engine, "t", "a")
 
 		trap := &reportTrap{TB: t}
