@@ -38,7 +38,8 @@ func TestSweep(t *testing.T) {
 	} {
 		withLab(t, func(l *lab) {
 			l.cost = 2500 * time.Microsecond
-			o := l.options("job-time=10ms warmup=1s duration=2s " + c.words)
+			// The odd warm-up keeps the measurement's ends from the instants at which jobs finish, where a count would race with them.
+			o := l.options("job-time=10ms warmup=1001ms duration=2s " + c.words)
 			o.Sweep = c.sweep
 			rep := l.run(o)
 			kit.Contains(l, rep.Findings[0], c.want)
