@@ -153,7 +153,7 @@ func TestNoClockWait(t *testing.T) {
 			r.send("ann", 1)
 			kit.Advance(time.Minute)
 			in.wantSums(want)
-			kit.Eq(r, "the log names the option", r.log.Count("NoClockWait") > 0, !isSet)
+			kit.Eq(r, "a logged error names the option", r.log.Count("NoClockWait") > 0, !isSet)
 		})
 	}
 }

@@ -158,13 +158,13 @@ func DueKey(list, entryKey string, at int64) string {
 	return KindDueKey.Prefix() + list + sortable(at) + entryKey[len(list):]
 }
 
-// DueKeyOverhead is by how many bytes the key of a due key is longer than that of its entry.
+// DueKeyOverhead is by how many bytes a due key is longer than the key of its entry.
 const DueKeyOverhead = 1 + timeBytes
 
 // DueKeyValue is the value of every due key. It must not be changed.
 var DueKeyValue = []byte{0}
 
-// SplitDueKey undoes DueKey. It reports false if the key is not that of a due key.
+// SplitDueKey undoes DueKey. It reports false if the key is not a due key.
 func SplitDueKey(key string) (list string, at int64, entryKey string, ok bool) {
 	if KindOf(key) != KindDueKey || len(key) < 2 {
 		return "", 0, "", false

@@ -19,7 +19,7 @@ type keyChange struct {
 	wasAbsent bool
 }
 
-// content returns the number of records, with those of the key's due key, and the bytes of their keys and values.
+// content returns the number of records, with those that change the entry's due key, and the bytes of their keys and values.
 func (c *keyChange) content() (records, bytes int) {
 	records, bytes = relistSize(c.key, c.wasListed, listedAsOf(c.key, c.value))
 	return records + 1, bytes + len(c.key) + len(c.value)

@@ -147,7 +147,7 @@ func (s *State) LastDue() (int64, error) {
 	return last, nil
 }
 
-// NextByWall returns the first due key of a key that expires by the wall clock. Its At is the wall time at which to Take it.
+// NextByWall returns the first due key of an entry that expires by the wall clock. Its At is the wall time at which to Take it.
 func (s *State) NextByWall() (DueKey, error) {
 	first, err := s.due.byWall.first(s.work)
 	if first.At != form.Never {
