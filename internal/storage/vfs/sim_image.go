@@ -213,7 +213,7 @@ func (im *image) copy(n *simNode) *simNode {
 	n.recent = recentPages{}
 	*c = *n
 	c.busy, c.opens = false, 0
-	c.immovable = 0
+	c.immovable, c.doomed = 0, nil
 	c.dirty, c.lost = maps.Clone(n.dirty), maps.Clone(n.lost)
 	c.parent = im.copy(n.parent)
 	c.live, c.durable = im.copyEntries(n.live), im.copyEntries(n.durable)

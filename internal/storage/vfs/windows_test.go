@@ -34,6 +34,20 @@ func TestSimWithWindowsRules(t *testing.T) {
 	kit.Check(t, disk.Rename("/d", "/e"))
 }
 
+// A crash keeps a name whose removal was waiting for a close. Closing the file in the image then removes the name from neither disk.
+func TestCrashForgetsRemovalsThatWait(t *testing.T) {
+	disk := NewSim(1).UseWindowsRules()
+	put(t, disk, "/open", "x")
+	f := kit.Must(disk.OpenRead("/open"))(t)
+	defer f.Close()
+	kit.Check(t, disk.Remove("/open"))
+
+	crashed := disk.Crash()
+	kit.Check(t, kit.Must(crashed.OpenRead("/open"))(t).Close())
+	kit.Eq(t, "names in the image", len(kit.Must(crashed.List("/"))(t)), 1)
+	kit.Eq(t, "names in the original", len(kit.Must(disk.List("/"))(t)), 1)
+}
+
 // Open files and their directory are removed at once, and stay readable. Nothing is left after they are closed, or
 // after a crash and RemoveLeftovers.
 func TestRemoveTreeWithOpenFiles(t *testing.T) {
