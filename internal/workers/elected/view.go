@@ -84,8 +84,7 @@ func (v *viewer) idleTime() time.Duration {
 // callOrLook answers a request from a view if the request only looks and the queue has no keeper. Otherwise it calls the keeper.
 func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 	if !backend.IsOnlyLooking(ctx) || !keeper.OnlyReads(request) {
-		defer l.viewer.use()()
-		return l.call(ctx, request)
+		return l.callKeeper(ctx, request)
 	}
 	if !l.viewer.wasUsedWithin(idleTime) { // a page that stays open must not remain the keeper after its last change
 		l.dismissStandIn()
@@ -98,6 +97,20 @@ func (l *link) callOrLook(ctx context.Context, request []byte) ([]byte, error) {
 		return l.call(ctx, request)
 	}
 	return v.call(ctx, request)
+}
+
+// callKeeper sends a request that no view can answer. A reply shows that a keeper has come since the view read the state, so the
+// view ends at once. It would notice by itself, but perhaps only after it has answered the caller's next look without the change.
+func (l *link) callKeeper(ctx context.Context, request []byte) ([]byte, error) {
+	defer l.viewer.use()()
+	reply, err := l.call(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	if v := l.viewer.current(); v != nil {
+		v.end(errKeeperCame)
+	}
+	return reply, nil
 }
 
 // hasNoCandidate reports whether the queue exists, and no instance is a candidate for its keeper. It returns false after an

@@ -109,17 +109,29 @@ func (r *rig) cut(topic string) {
 	r.ok(r.kafka.Admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{{Topic: topic}: -1}))
 }
 
-// fetchesStartOfState reports whether a request is a fetch from the first offset of the state topic. In its bytes, the topic's id
-// is followed by the number of partitions, and then by a partition, its leader epoch and the offset.
+// fetchesStartOfState reports whether a request is a fetch from the first offset of the state topic.
 func (r *rig) fetchesStartOfState(request []byte) bool {
-	if !hasKey(request, keyFetch) {
+	offset, found := r.fetchedOffsetOfState(request)
+	if !found {
 		return false
 	}
-	id := kit.Must(r.kafka.Admin().Topics(r.ctx, stateTopic))(r)[0].ID
 	state := stream.TopicPartition{Topic: stateTopic}
-	start := kit.Must(r.kafka.Admin().StartOffsets(r.ctx, state))(r)[state].Offset
+	return offset == kit.Must(r.kafka.Admin().StartOffsets(context.Background(), state))(r)[state].Offset
+}
+
+// fetchedOffsetOfState returns the offset from which a request fetches the state topic, if it does. In its bytes, the topic's id
+// is followed by the number of partitions, and then by a partition, its leader epoch and the offset.
+func (r *rig) fetchedOffsetOfState(request []byte) (offset int64, found bool) {
+	if !hasKey(request, keyFetch) {
+		return 0, false
+	}
+	// Clients still fetch while they are closed, after the test's context has ended. A failure here would end their goroutine.
+	id := kit.Must(r.kafka.Admin().Topics(context.Background(), stateTopic))(r)[0].ID
 	_, rest, found := bytes.Cut(request, id[:])
-	return found && int64(binary.BigEndian.Uint64(rest[1+4+4:])) == start
+	if !found {
+		return 0, false
+	}
+	return int64(binary.BigEndian.Uint64(rest[1+4+4:])), true
 }
 
 // instance is a program on another machine.

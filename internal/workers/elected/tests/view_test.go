@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -165,6 +166,32 @@ func TestChangeBesideAView(t *testing.T) {
 		}
 		kit.Eq(r, "members of the group", len(kit.Must(r.kafka.Admin().Groups(r.ctx, "q"))(r)[0].Members), 0)
 		r.open(plain).accept("b#1")
+	})
+}
+
+// A look shows the client's own change, even if the view has not yet noticed that the state topic has grown.
+func TestLookFollowsAChange(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.ok(r.open(plain).Close())
+		r.produce(job("a"), job("b"))
+		state := stream.TopicPartition{Topic: stateTopic}
+		end := kit.Must(r.kafka.Admin().EndOffsets(r.ctx, state))(r)[state].Offset
+
+		w := r.newWatcher()
+		var isHeld atomic.Bool
+		release := make(chan struct{})
+		defer close(release)
+		w.watch(func(request []byte) {
+			if offset, found := r.fetchedOffsetOfState(request); found && offset == end && !isHeld.Swap(true) {
+				<-release // With this fetch, the view watches for a keeper.
+			}
+		})
+		kit.Eq(r, "ready", w.measure().Ready, 2)
+		synctest.Wait()
+		kit.Eq(r, "the view's fetch is held", isHeld.Load(), true)
+
+		kit.Eq(r, "cancelled", kit.Must(w.jobs.Cancel(r.ctx, stream.JobFilter{ID: "a"}))(r), 1)
+		kit.Eq(r, "ready afterwards", w.measure().Ready, 1)
 	})
 }
 
