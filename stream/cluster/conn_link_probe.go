@@ -156,9 +156,8 @@ func (p *producer) probeFor(leader int32, q *leaderQueue) {
 	if bytes == 0 || q.requests > 0 || !p.client.links.to(leader).needsProbe(bytes) {
 		return
 	}
-	if p.window > 1 { // the buffered records follow within a round trip, and would need a second probe
-		bytes = max(bytes, int(p.mu.metrics.BufferBytes))
-	}
+	// The rest of the buffer follows these batches. A second probe for it would cost four more round trips.
+	bytes = max(bytes, int(p.mu.metrics.BufferBytes))
 	p.mu.Unlock()
 	err := p.client.probe(p.ctx, p.conn, leader, bytes)
 	if err != nil {

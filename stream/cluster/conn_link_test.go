@@ -440,6 +440,26 @@ func TestBatchesShrinkDespiteAQuickProbe(t *testing.T) {
 	})
 }
 
+// The first probe also covers the records behind the first batch. A second one would use up the time of a distant transaction.
+func TestLinkIsProbedOnceForTheBuffer(t *testing.T) {
+	behindLink(t, slowlink.Config{Rate: fast, RoundTrip: roundTrip}, func(t *testing.T, b *farBroker) {
+		var shortProbes atomic.Int32
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			nc, err := b.link.Dial(ctx, network, address)
+			return writeHook{nc, func(request []byte) (int, error) {
+				if key := kmsg.Key(request[5]); key == kmsg.Metadata && len(request)>>10 == 12 {
+					shortProbes.Add(1)
+				}
+				return nc.Write(request)
+			}}, err
+		}})
+		create(t, c, "t", 1)
+		rs := append(noise("t", 1, 100_000), noise("t", 1, 500_000)...)
+		kit.Eq(t, "failures", failures(kit.Must(produceAll(t, c, stream.ProducerConfig{BatchSize: 1}, rs))(t)), nil)
+		kit.Eq(t, "short probes", shortProbes.Load(), 1)
+	})
+}
+
 // A broker without tagged fields cannot be probed, so the first request is small.
 func TestUnprobedLinkStartsSmall(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
