@@ -43,6 +43,8 @@ type Program struct {
 	schema tables.Schema
 	inputs map[string]*Input // by topic
 	due    map[dueName]DueHandler
+
+	outline *status.Program // only in a clone
 }
 
 type dueName struct {
@@ -62,12 +64,14 @@ func NewProgram(h *instance.Host) *Program {
 	}
 }
 
-// Clone returns a copy that later registrations do not change.
+// Clone returns a copy that later registrations do not change, and that takes none itself.
 func (p *Program) Clone() *Program {
 	schema := p.schema
 	schema.Lookups = maps.Clone(schema.Lookups)
 	schema.Handled = slices.Clone(schema.Handled)
-	return &Program{p.name, schema, maps.Clone(p.inputs), maps.Clone(p.due)}
+	clone := &Program{name: p.name, schema: schema, inputs: maps.Clone(p.inputs), due: maps.Clone(p.due)}
+	clone.outline = clone.newOutline()
+	return clone
 }
 
 // ReadsSameAs reports whether two programs have the same inputs and lookups.
@@ -76,8 +80,10 @@ func (p *Program) ReadsSameAs(other *Program) bool {
 	return hasSameInputs && maps.Equal(p.schema.Lookups, other.schema.Lookups)
 }
 
-// Outline returns what the status shows of the program.
-func (p *Program) Outline() *status.Program {
+// Outline returns what the status shows of a program that Clone has returned.
+func (p *Program) Outline() *status.Program { return p.outline }
+
+func (p *Program) newOutline() *status.Program {
 	outline := &status.Program{Inputs: slices.Sorted(maps.Keys(p.inputs)), Schema: &p.schema}
 	for _, topic := range outline.Inputs {
 		if p.inputs[topic].Misplaced == HandleMisplaced {
@@ -86,9 +92,6 @@ func (p *Program) Outline() *status.Program {
 	}
 	return outline
 }
-
-func (p *Program) hasLookups() bool  { return len(p.schema.Lookups) > 0 }
-func (p *Program) hasHandlers() bool { return len(p.inputs) > 0 || len(p.due) > 0 }
 
 // AddInput registers the handler of a topic.
 func (p *Program) AddInput(topic string, input Input) error {

@@ -35,7 +35,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 	t.ctx, t.end = context.WithCancelCause(ctx)
 	defer t.end(nil)
 	defer t.endWith(o.store.Cache())()
-	if o.program.hasLookups() {
+	if o.program.Outline().HasLookups() {
 		var lookups cache.Cache
 		if err := o.host.Monitor.Await(ctx, func(s *status.Status) bool {
 			lookups = s.Lookups

@@ -43,7 +43,7 @@ func (w *Writer) AwaitTerm(ctx context.Context) (hasHandlers bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	return t.program.hasHandlers(), nil
+	return t.program.Outline().HasHandlers(), nil
 }
 
 // RequestDrain tells the loop how far a call of Drain has come, until withdraw is called.
