@@ -174,10 +174,11 @@ func (p *producer) finish(b *producerBatch, err error) {
 
 	// A forwarder reports its errors itself. Other callers may end their contexts once b is done.
 	isTold := p.forwarding != nil || b.tellsCallers()
+	isLogged := !isTold && !errors.Is(err, errAbortedFirst)
 
 	// Callbacks are queued under the lock, which keeps them in the order of the offsets.
 	p.callbacks.Add(func() {
-		if cause := cmp.Or(err, b.refusal); cause != nil && !isTold {
+		if cause := cmp.Or(err, b.refusal); cause != nil && isLogged {
 			p.client.options.Logger.Warn("cannot write batch",
 				"partition", pp.tp, "records", len(b.entries)-int(b.stored.records), "error", cause)
 		}

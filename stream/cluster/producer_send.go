@@ -178,7 +178,8 @@ func (d *delivery) mayMeetOldLimit() bool {
 // sequence, by which the broker recognizes a duplicate.
 func (d *delivery) run(ctx context.Context) error {
 	p, b := d.producer, d.batch
-	last, storageErrors := errNoResponse, 0
+	var last error
+	storageErrors := 0
 	for ; ctx.Err() == nil || b.early != nil; b.retries++ {
 		err := d.attempt(ctx)
 		pause := backoff(b.retries)
@@ -222,10 +223,22 @@ func (d *delivery) run(ctx context.Context) error {
 		chans.Sleep(ctx, pause)
 	}
 	d.isCanceled = true
-	if errors.Is(last, kafka.ErrFull) {
-		return fmt.Errorf("%w: %w", context.Cause(ctx), last)
+	return d.canceledError(context.Cause(ctx), last)
+}
+
+// errAbortedFirst marks a batch that Abort has ended before any attempt had failed. That is no fault, so it is not logged.
+var errAbortedFirst = errors.New("the batch was not yet acknowledged")
+
+// canceledError returns the error of a delivery whose context has ended. last is that of its last failed attempt, or nil.
+func (d *delivery) canceledError(cause, last error) error {
+	tp := d.batch.topicPartition()
+	switch {
+	case last == nil && cause == kafka.ErrTxnAborted: // The cause of a transaction that has failed wraps the failure.
+		return fmt.Errorf("%w: %s: %w", cause, tp, errAbortedFirst)
+	case errors.Is(last, kafka.ErrFull):
+		return fmt.Errorf("%w: %w", cause, last)
 	}
-	return fmt.Errorf("%w: %s: %v", context.Cause(ctx), b.topicPartition(), last)
+	return fmt.Errorf("%w: %s: %v", cause, tp, cmp.Or(last, errNoResponse))
 }
 
 // dropID makes the next attempt use a new producer id. No earlier attempt may be in the topic.

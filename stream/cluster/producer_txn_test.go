@@ -2,11 +2,16 @@ package cluster_test
 
 import (
 	"context"
+	"log/slog"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // Transactions are atomic across partitions and offsets. An older instance is fenced and its open transaction is
@@ -236,4 +241,32 @@ func TestCommitBehindAnOpenTransaction(t *testing.T) {
 		kit.Check(t, open.Commit(ctx))
 		kit.Eq(t, "records", values(gather(t, co, 2)), numbers(0, 2))
 	})
+}
+
+// An Abort that the program has chosen is no fault. One that ends the retries of a batch still logs why they failed.
+func TestAbortLogsOnlyFailedAttempts(t *testing.T) {
+	for _, isRefused := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			server := streamtest.Kafka(t)
+			c := connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			create(t, c, "t", 1)
+			server.Refuse(t, streamtest.Match{Kind: "Produce"}, "NOT_ENOUGH_REPLICAS")
+			p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "id", Linger: time.Second})
+			txn := kit.Must(p.Begin(t.Context()))(t)
+			outcome := make(chan error, 1)
+			txn.Produce(t.Context(), &stream.Record{Topic: "t"}, func(_ stream.Receipt, err error) { outcome <- err })
+			if isRefused {
+				kit.Advance(2 * time.Second)
+			}
+			synctest.Wait()
+			kit.Check(t, txn.Abort(t.Context()))
+
+			err := <-outcome
+			kit.Is(t, err, stream.ErrTxnAborted)
+			kit.Eq(t, "the broker is blamed", strings.Contains(err.Error(), "no response"), false)
+			kit.Eq(t, "is logged", strings.Contains(log.String(), "cannot write batch"), isRefused)
+			kit.Eq(t, "the refusal is logged", strings.Contains(log.String(), "NOT_ENOUGH_REPLICAS"), isRefused)
+		})
+	}
 }
