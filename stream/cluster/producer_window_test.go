@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/stream"
@@ -67,6 +68,19 @@ func TestWindowSetsTheRoundTrips(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A producer that halts at its first failure must know the outcome of a batch before it sends the next.
+func TestHaltingProducerHasNoWindow(t *testing.T) {
+	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
+		create(t, b.Engine, "t", 1)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, MaxRequestsInFlight: 5})
+		p := kit.Must(c.NewProducer(client.WithHalt(ctx), stream.ProducerConfig{BatchSize: 1}))(t)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+		start := time.Now()
+		kit.Check(t, errors.Join(produceNumbers(ctx, t, p, 20)...))
+		kit.Eq(t, "round trips", int(time.Since(start)/windowTrip), 20)
+	})
 }
 
 func TestWindowIsAtMostFive(t *testing.T) {
@@ -144,6 +158,68 @@ func TestWindowAfterAFailedRequest(t *testing.T) {
 	}
 }
 
+// No batch follows a retry.
+func TestWindowRetriesOneBatchAtATime(t *testing.T) {
+	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
+		p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 1})
+		requests := b.Watch(t, streamtest.Match{Kind: "Produce"})
+		isZero := func(r streamtest.Request) bool { return string(r.Records[0].Value) == "0" }
+		b.Refuse(t, streamtest.Match{Kind: "Produce", If: isZero, Times: 2}, "NOT_ENOUGH_REPLICAS")
+		kit.Check(t, errors.Join(produceNumbers(ctx, t, p, 7)...))
+		var arrived []string
+		for _, r := range requests.Requests() {
+			arrived = append(arrived, values(r.Records)...)
+		}
+		kit.Eq(t, "arrivals", strings.Join(arrived, " "), "0 1 2 3 4 0 0 1 2 3 4 5 6")
+		kit.Eq(t, "values", afterFirst(t, b), numbers(0, 7))
+	})
+}
+
+// No batch follows a piece of a split one, since it would take the sequence of the next piece.
+func TestWindowBehindASplitBatch(t *testing.T) {
+	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
+		p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 200, Linger: windowTrip / 10})
+		b.Refuse(t, streamtest.Match{Kind: "Produce", Times: 1}, "MESSAGE_TOO_LARGE")
+		kit.Check(t, errors.Join(produceNumbers(ctx, t, p, 100)...))
+		kit.Eq(t, "values", afterFirst(t, b), numbers(0, 100))
+	})
+}
+
+// A context that ends takes its record out of a batch only until the batch is sent, early or not.
+func TestWindowCancelsOnlyWhatHasNotLeft(t *testing.T) {
+	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
+		p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 1})
+		own, cancel := context.WithCancel(ctx)
+		time.AfterFunc(windowTrip/4, cancel)
+		errs := make([]error, 7)
+		for i := range errs {
+			p.Produce(own, &stream.Record{Topic: "t", Value: []byte(strconv.Itoa(i))}, func(_ stream.Receipt, err error) { errs[i] = err })
+		}
+		kit.Check(t, p.Flush(ctx))
+		kit.Check(t, errors.Join(errs[:5]...))
+		kit.Is(t, errs[5], context.Canceled)
+		kit.Is(t, errs[6], context.Canceled)
+		kit.Eq(t, "values", afterFirst(t, b), numbers(0, 5))
+	})
+}
+
+// A batch that does not fit the link beside those in flight stays in the buffer, where its records can still be cancelled.
+func TestWindowOfAPartitionKeepsToTheLink(t *testing.T) {
+	onLink(t, slowlink.Config{Rate: slowest, RoundTrip: windowTrip}, func(ctx context.Context, t *testing.T, b *farBroker) {
+		p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 1})
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Key: make([]byte, 70_000), Value: []byte("probed")}))(t)
+
+		// The link carries about 48 kB in the time that a transfer should take.
+		own, cancel := context.WithCancel(ctx)
+		time.AfterFunc(time.Second, cancel)
+		for i := range 3 {
+			p.Produce(own, &stream.Record{Topic: "t", Key: make([]byte, 20_000), Value: []byte(strconv.Itoa(i))}, nil)
+		}
+		kit.Check(t, p.Flush(ctx))
+		kit.Eq(t, "values", afterFirst(t, b), []string{"probed", "0", "1"})
+	})
+}
+
 // The batches behind a failed one cannot be repeated with their sequences. Those without an answer may be written, so they get no new one.
 func TestWindowBehindAFinalFailure(t *testing.T) {
 	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
@@ -159,7 +235,8 @@ func TestWindowBehindAFinalFailure(t *testing.T) {
 	})
 }
 
-// A batch times out before any answer. The one behind it is younger, and gets its own outcome.
+// A batch times out before any answer. The one behind it is younger, and gets its own outcome. The partition has no producer id
+// meanwhile, so a third batch waits for a new one.
 func TestWindowBehindATimeout(t *testing.T) {
 	for isRefused, want := range map[bool][]string{false: {"early", "late", "0"}, true: {"late", "0"}} {
 		onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
@@ -167,6 +244,7 @@ func TestWindowBehindATimeout(t *testing.T) {
 			if isRefused {
 				b.Refuse(t, streamtest.Match{Kind: "Produce", Times: 1}, "NOT_ENOUGH_REPLICAS")
 			}
+			requests := b.Watch(t, streamtest.Match{Kind: "Produce"})
 			b.link.SetRate(8 * 2000)
 			outcomes := make(chan error, 2)
 			report := func(_ stream.Receipt, err error) { outcomes <- err }
@@ -174,11 +252,24 @@ func TestWindowBehindATimeout(t *testing.T) {
 			time.Sleep(4500 * time.Millisecond)
 			p.Produce(ctx, &stream.Record{Topic: "t", Value: []byte("late")}, report)
 			kit.Is(t, <-outcomes, stream.ErrTimeout, stream.ErrOutcomeUnknown)
-			kit.Check(t, <-outcomes)
 			kit.Check(t, produceNumbers(ctx, t, p, 1)[0])
+			kit.Check(t, <-outcomes)
 			kit.Eq(t, "values", afterFirst(t, b), want)
+			for _, r := range requests.Requests() {
+				kit.Eq(t, "has a producer id", producerIDOf(t, r) >= 0, true)
+			}
 		})
 	}
+}
+
+// producerIDOf returns the producer id in the first batch of a Produce request.
+func producerIDOf(t *testing.T, r streamtest.Request) int64 {
+	t.Helper()
+	request := kmsg.ProduceRequest{Version: r.Version}
+	kit.Check(t, request.ReadFrom(r.Body))
+	var batch kmsg.RecordBatch
+	kit.Check(t, batch.ReadFrom(request.Topics[0].Partitions[0].Records))
+	return batch.ProducerID
 }
 
 func TestWindowAtABound(t *testing.T) {
