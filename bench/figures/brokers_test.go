@@ -12,7 +12,8 @@ import (
 
 func TestTablesOfBrokers(t *testing.T) {
 	results := t.TempDir()
-	const before = "Measured on a Xeon.\n\n| Work |\n| other |\n"
+	// The row must name its machine although another row has named the same one.
+	const before = "Measured on a Xeon.\n\n| Work |\n| other (on EPYC) |\n"
 	tables := map[string]string{"speed": before}
 	kit.Check(t, addBrokersToReadme(tables, results))
 	kit.Eq(t, "without results", tables["speed"], before)

@@ -56,8 +56,10 @@ func (r Results) InReadme(table string) string {
 		return table
 	}
 	table, _, _ = strings.Cut(table, readmeRowStart)
+	// A row names its machine unless the line above the table does.
+	caption, _, _ := strings.Cut(table, "|")
 	machine := ""
-	if !strings.Contains(table, r.Machine.CPU) {
+	if !strings.Contains(caption, r.Machine.CPU) {
 		machine = fmt.Sprintf(" (on %s)", r.Machine.CPU)
 	}
 	own, kafka := r.Rows[i].Embedded.Highest, r.Rows[i].Kafka.Highest
