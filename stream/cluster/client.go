@@ -95,8 +95,9 @@ func (c *clusterClient) ping(ctx context.Context) error {
 	return nil
 }
 
-// connectError names the likely cause if a listener expects other security settings. Brokers often just hang up.
+// connectError names the likely cause if a listener expects other security settings, or is full. Brokers often just hang up.
 func (o *Options) connectError(err error) error {
+	_, hasHungUp := errors.AsType[*kgo.ErrFirstReadEOF](err)
 	switch err = requestError(err); {
 	case errors.Is(err, kerr.IllegalSaslState):
 		return fmt.Errorf("%w: Options.SASL is set, but the listener does not use SASL: %w", kafka.ErrInvalidConfig, err)
@@ -104,6 +105,9 @@ func (o *Options) connectError(err error) error {
 		return fmt.Errorf("%w (if the listener uses TLS, set Options.TLS)", err)
 	case o.TLS != nil && !strings.Contains(err.Error(), "SASL") && isAny(err, io.EOF, syscall.ECONNRESET, syscall.EPIPE):
 		return fmt.Errorf("%w (check that the listener uses TLS, and whether it needs a client certificate)", err)
+	case hasHungUp:
+		// franz-go's message names only security settings.
+		return fmt.Errorf("%w (a server also hangs up at its limit of connections)", err)
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -126,5 +127,21 @@ func TestSecurityOnAPlainListener(t *testing.T) {
 		kit.ErrorOf(t, "SASL", err, stream.ErrInvalidConfig)
 		_, err = cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{TLS: &tls.Config{}})
 		kit.Eq(t, err.Error(), strings.Contains(err.Error(), "listener uses TLS"), true)
+	})
+}
+
+// A server at its limit of connections hangs up, as one that wants TLS does. Connect names both causes.
+func TestConnectToAFullServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hangsUp := func(context.Context, string, string) (net.Conn, error) {
+			client, server := net.Pipe()
+			go func() {
+				defer server.Close()
+				_, _ = server.Read(make([]byte, 1024))
+			}()
+			return client, nil
+		}
+		_, err := cluster.Connect(t.Context(), []string{"host:1"}, &cluster.Options{Dial: hangsUp})
+		kit.Contains(t, fmt.Sprint(err), "TLS", "limit of connections")
 	})
 }
