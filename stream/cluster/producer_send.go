@@ -226,14 +226,19 @@ func (d *delivery) run(ctx context.Context) error {
 	return d.canceledError(context.Cause(ctx), last)
 }
 
-// errAbortedFirst marks a batch that Abort has ended before any attempt had failed. That is no fault, so it is not logged.
+// errAbortedFirst marks a batch that Abort has ended within usualAckTime, and before any attempt had failed. That is no fault, so it is
+// not logged.
 var errAbortedFirst = errors.New("the batch was not yet acknowledged")
+
+// usualAckTime is how long a batch may wait for its acknowledgement before an Abort reports the broker as silent.
+const usualAckTime = time.Second
 
 // canceledError returns the error of a delivery whose context has ended. last is that of its last failed attempt, or nil.
 func (d *delivery) canceledError(cause, last error) error {
 	tp := d.batch.topicPartition()
+	isHealthy := last == nil && time.Since(d.batch.sent) < usualAckTime
 	switch {
-	case last == nil && cause == kafka.ErrTxnAborted: // The cause of a transaction that has failed wraps the failure.
+	case isHealthy && cause == kafka.ErrTxnAborted: // The cause of a transaction that has failed wraps the failure.
 		return fmt.Errorf("%w: %s: %w", cause, tp, errAbortedFirst)
 	case errors.Is(last, kafka.ErrFull):
 		return fmt.Errorf("%w: %w", cause, last)

@@ -270,3 +270,25 @@ func TestAbortLogsOnlyFailedAttempts(t *testing.T) {
 		})
 	}
 }
+
+// An Abort after a Commit that has timed out still points to the broker that has not answered.
+func TestAbortLogsASilentBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		server := streamtest.Kafka(t)
+		c := connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		create(t, c, "t", 1)
+		server.Delay(t, streamtest.Match{Kind: "Produce"}, 10*time.Second)
+		p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "id"})
+		txn := kit.Must(p.Begin(t.Context()))(t)
+		outcome := make(chan error, 1)
+		txn.Produce(t.Context(), &stream.Record{Topic: "t"}, func(_ stream.Receipt, err error) { outcome <- err })
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		kit.Is(t, txn.Commit(ctx), context.DeadlineExceeded)
+		kit.Check(t, txn.Abort(t.Context()))
+
+		kit.Contains(t, (<-outcome).Error(), "no response from the broker")
+		kit.Contains(t, log.String(), "cannot write batch", "no response from the broker")
+	})
+}
