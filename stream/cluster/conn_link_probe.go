@@ -18,7 +18,7 @@ import (
 // The time of a Produce request does not tell a slow link from a slow broker or a dead connection, and smaller batches help only against
 // the first. So before its first large request, and whenever the limit has shrunk, the client times requests that cost the broker no
 // work. They ask for metadata, and are padded with a tagged field that brokers ignore (KIP-482). A first probe has little more padding
-// than there are bytes to send. If the broker has no tagged fields, requests start small instead, and grow with the link.
+// than there are bytes in the buffer. If the broker has no tagged fields, requests start small instead, and grow with the link.
 
 const (
 	// unprobedBytes may go without a probe. They take 4 seconds at 128 kbit/s.
