@@ -81,7 +81,7 @@ func (p *producer) onLingered(pp *partitionProducer) {
 	}
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
-	p.wakeSender(pp)
+	p.queueForSender(pp) // wakeSender would forget that callers have kept filling batches during the timer's wait
 }
 
 // minSmallBuffer is the least size of a batch's buffer, in bytes.

@@ -57,7 +57,7 @@ type accumulator struct {
 	acking       bool           // an acker is responsible for the batches in flight
 	senderQueued bool           // the partition is in the senders' queue
 	listed       bool           // the partition is in manyPartitions.withOpenBatch
-	filled       bool           // a batch has filled up since it was queued there
+	filled       bool           // a batch has filled up since wakeSender, or since busyDelay began
 	busy         bool           // linger is armed for busyDelay
 	accepted     int64          // a named producer's highest sequence, appended or buffered
 
@@ -412,13 +412,21 @@ func (p *producer) sendLingered(pp *partitionProducer) {
 	p.drain(pp, senderBatches)
 }
 
-// wakeSender queues the partition for a sender. pp.mu is held.
+// wakeSender queues the partition for a sender, and starts to watch whether a batch fills before the sender arrives. pp.mu is held.
 func (p *producer) wakeSender(pp *partitionProducer) {
+	if a := pp.mu.acc; !a.senderQueued {
+		a.filled = false
+		p.queueForSender(pp)
+	}
+}
+
+// queueForSender queues the partition for a sender or a preparer, unless it is queued already. pp.mu is held.
+func (p *producer) queueForSender(pp *partitionProducer) {
 	a := pp.mu.acc
 	if a.senderQueued {
 		return
 	}
-	a.senderQueued, a.filled = true, false
+	a.senderQueued = true
 	if p.needsPreparer(pp) {
 		p.preparers.enqueue(pp)
 	} else {

@@ -238,3 +238,32 @@ func TestTimeoutBehindFirstAppends(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+// While a caller keeps filling batches, the partial batch behind them waits, as it does with few partitions. Otherwise bulk producing
+// would send many small batches.
+func TestBusyPartitionKeepsItsPartialBatch(t *testing.T) {
+	withManyPartitions(t, 1, stream.ProducerConfig{}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+		produced := 1 // by withManyPartitions
+		// Each record fills the batch of the one before, and opens the next.
+		produce := func() {
+			p.Produce(t.Context(), &stream.Record{Topic: "used", Value: make([]byte, 10_000)}, nil)
+			produced++
+		}
+		buffered := func() int {
+			synctest.Wait()
+			return produced - int(rig.EndOf(t, eng, rig.TP("used", 0)))
+		}
+		// A partition is busy once a batch has filled before the sender has arrived, which is a race.
+		for buffered() == 0 {
+			produce()
+			produce()
+		}
+		for range 20 {
+			produce()
+			time.Sleep(time.Millisecond / 3)
+			kit.Eq(t, "buffered while busy", buffered(), 1)
+		}
+		time.Sleep(10 * time.Millisecond)
+		kit.Eq(t, "buffered at rest", buffered(), 0)
+	})
+}
