@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,7 +27,7 @@ func TestBusyTopicNeedsNoDescribeProducers(t *testing.T) {
 		in.watch(func(request []byte) {
 			switch {
 			case hasKey(request, keyFetch):
-				time.Sleep(time.Second) // the copy stays behind
+				chans.Sleep(r.ctx, time.Second) // the copy stays behind until the test is over
 			case hasKey(request, keyListOffsets):
 				_, _ = p.ProduceSync(r.ctx, new(job("later", nextYear()))) // it fails once the test is over
 			case asksForOpenTxns(request):
