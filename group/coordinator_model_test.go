@@ -332,7 +332,13 @@ var ownerModel = porcupine.Model{
 func TestPartitionsHaveOneOwner(t *testing.T) {
 	start := kit.Seed(t)
 	ops, accepted := 0, 0
-	for s := start; s < start+uint64(histories()) && !t.Failed(); s++ {
+	isEnough := func() bool { return histories() == 1 || min(accepted, ops-accepted) >= histories()*2 }
+	// The scheduler decides how many commits a history has. If there are too few, up to twice as many histories follow.
+	for n := 0; n < histories()*3 && !t.Failed(); n++ {
+		if n >= histories() && isEnough() {
+			break
+		}
+		s := start + uint64(n)
 		bubble(t, Options{}, func(b *fixture) {
 			h := &lockHistory{b: b, l: newLedger(func() *Coordinator { return b.c })}
 			if err := h.run(s); err != nil {
@@ -353,7 +359,7 @@ func TestPartitionsHaveOneOwner(t *testing.T) {
 		})
 	}
 	t.Logf("%d commits, %d accepted", ops, accepted)
-	if histories() > 1 && min(accepted, ops-accepted) < histories()*2 && !t.Failed() {
+	if !isEnough() && !t.Failed() {
 		t.Error("too few to prove anything")
 	}
 }
