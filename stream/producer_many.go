@@ -30,11 +30,11 @@ func (p *producer) needsPreparer(pp *partitionProducer) bool {
 	return p.many.used.Load() > broker.FewLogs && !pp.p.IsPrepared()
 }
 
-// mayHandOver reports whether a call of Produce may leave the partition's full batches to a preparer. That requires that its own record is
-// in the open batch: a caller whose record has filled a batch may rely on finding it appended. pp.mu is held.
+// mayHandOver reports whether a call of Produce may leave the partition's full batches to a preparer. It may not if its caller can rely
+// on finding them appended. That is so if its own record has filled a batch, or if a Linger keeps the senders away. pp.mu is held.
 func (p *producer) mayHandOver(pp *partitionProducer) bool {
 	a := pp.mu.acc
-	return a.open != nil && !a.backingOff && p.needsPreparer(pp)
+	return p.c.Linger == 0 && a.open != nil && !a.backingOff && p.needsPreparer(pp)
 }
 
 // handOver leaves the partition's full batches to a preparer. A caller of Produce usually appends those itself, and may end its context

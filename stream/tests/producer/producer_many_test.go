@@ -60,24 +60,29 @@ func (d slowMkdir) Mkdir(name string) error {
 }
 
 func TestFirstAppendsRunSideBySide(t *testing.T) {
-	for name, produce := range map[string]func(*testing.T, stream.Producer, []stream.Record){
-		"ProduceAll": func(t *testing.T, p stream.Producer, rs []stream.Record) {
-			for i := range rs {
-				rs[i].Value = nil // ProduceAll appends a full batch at once
-			}
-			kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
-		},
-		"full batches": func(t *testing.T, p stream.Producer, rs []stream.Record) {
-			for _, r := range rs {
-				p.Produce(t.Context(), &r, nil)
-			}
-			kit.Check(t, p.Flush(t.Context()))
-		},
+	produceAndFlush := func(t *testing.T, p stream.Producer, rs []stream.Record) {
+		for _, r := range rs {
+			p.Produce(t.Context(), &r, nil)
+		}
+		kit.Check(t, p.Flush(t.Context()))
+	}
+	produceAll := func(t *testing.T, p stream.Producer, rs []stream.Record) {
+		kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
+	}
+	partialBatches := func() []stream.Record { return append(oneForEach("a", 64), oneForEach("a", 64)...) }
+	for name, c := range map[string]struct {
+		linger  time.Duration
+		records []stream.Record
+		produce func(*testing.T, stream.Producer, []stream.Record)
+	}{
+		"ProduceAll":   {time.Minute, partialBatches(), produceAll},
+		"Flush":        {time.Minute, partialBatches(), produceAndFlush},
+		"full batches": {0, twoBatchesForEach("a", 64), produceAndFlush},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withManyPartitions(t, 64, stream.ProducerConfig{Linger: time.Minute}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
+			withManyPartitions(t, 64, stream.ProducerConfig{Linger: c.linger}, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
 				start := time.Now()
-				produce(t, p, twoBatchesForEach("a", 64))
+				c.produce(t, p, c.records)
 				kit.Eq(t, "time", time.Since(start), 4*time.Second)
 				kit.Eq(t, "records", len(rig.ReadAll(t, eng, rig.PartitionsOf("a", 0, 64)...)), 128)
 			})
@@ -121,6 +126,17 @@ func TestRecordThatFillsItsBatchOnANewPartition(t *testing.T) {
 		for i, r := range oneForEach("a", 64) {
 			p.Produce(t.Context(), &r, nil)
 			kit.Eq(t, "appended", p.Metrics().Records, int64(40+i+1))
+		}
+	})
+}
+
+// As with few partitions, a producer with a Linger has appended a full batch when the Produce that closed it returns.
+func TestFullBatchWithLingerOnANewPartition(t *testing.T) {
+	withManyPartitions(t, 64, stream.ProducerConfig{Linger: time.Hour}, func(t *testing.T, _ *vfs.Sim, _ *stream.Engine, p stream.Producer) {
+		for i, r := range twoBatchesForEach("a", 64) {
+			p.Produce(t.Context(), &r, nil)
+			fullBatches := (i + 1) / 2
+			kit.Eq(t, "appended", p.Metrics().Records, int64(40+fullBatches))
 		}
 	})
 }
