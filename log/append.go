@@ -25,16 +25,21 @@ type Appended struct {
 // An error means that nothing was appended, unless it matches kafka.ErrOutcomeUnknown. Errors of the producer are
 // kafka.ErrOutOfOrderSequence, kafka.ErrFenced and those of Options.MayBegin. kafka.ErrDiskFull ends when there is
 // space.
-func (l *Log) Append(b batch.Batch) (Appended, error) { return l.AppendAfterLoss(b, 0) }
+func (l *Log) Append(b batch.Batch) (Appended, error) { return l.AppendWith(b, AppendOptions{}) }
 
-// AppendAfterLoss appends like Append, to a log that has lost acknowledged records from offset lostFrom on. A producer that has
-// appended nothing since the loss may skip the sequence numbers of its lost batches.
-func (l *Log) AppendAfterLoss(b batch.Batch, lostFrom int64) (Appended, error) {
-	return l.AppendInReserve(b, lostFrom, 0)
+// AppendOptions describes one append. The zero value is that of Append.
+type AppendOptions struct {
+	// Awaited says that the producer waits for a sync of the batch. The high watermark stays before the batch until it is durable.
+	Awaited bool
+	// LostFrom is the offset from which the log has lost acknowledged records. A producer that has appended nothing since the loss may
+	// skip the sequence numbers of its lost batches.
+	LostFrom int64
+	// Keep is how many bytes of the file system the append leaves free. With 0 the log's Options decide.
+	Keep int64
 }
 
-// AppendInReserve appends like AppendAfterLoss, but leaves only keep bytes of the file system free. With 0 the Options decide.
-func (l *Log) AppendInReserve(b batch.Batch, lostFrom, keep int64) (Appended, error) {
+// AppendWith appends like Append, with options.
+func (l *Log) AppendWith(b batch.Batch, o AppendOptions) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.writable(); err != nil {
@@ -42,7 +47,7 @@ func (l *Log) AppendInReserve(b batch.Batch, lostFrom, keep int64) (Appended, er
 	}
 	p := l.producer(b.ProducerID())
 	dup, err := p.checkSequence(b)
-	if err != nil && !(errors.Is(err, kafka.ErrOutOfOrderSequence) && p.skipsLostBatches(b, lostFrom)) {
+	if err != nil && !(errors.Is(err, kafka.ErrOutOfOrderSequence) && p.skipsLostBatches(b, o.LostFrom)) {
 		return Appended{}, err
 	}
 	if dup != nil {
@@ -53,7 +58,7 @@ func (l *Log) AppendInReserve(b batch.Batch, lostFrom, keep int64) (Appended, er
 			return Appended{}, err
 		}
 	}
-	return l.write(p, b, keep)
+	return l.write(p, b, o)
 }
 
 // IsNext reports whether b follows its producer's last batch, so that Append would neither refuse its epoch or sequence, nor take it for
@@ -77,9 +82,9 @@ func (l *Log) writable() error {
 }
 
 // write appends a batch that has passed Append's checks. p is its producer, if known. mu is held.
-func (l *Log) write(p *producer, b batch.Batch, keep int64) (Appended, error) {
+func (l *Log) write(p *producer, b batch.Batch, o AppendOptions) (Appended, error) {
 	at := l.appendTime(b)
-	s, err := l.prepare(b, keep)
+	s, err := l.prepare(b, o.Keep)
 	if err != nil {
 		return Appended{}, err
 	}
@@ -108,6 +113,9 @@ func (l *Log) write(p *producer, b batch.Batch, keep int64) (Appended, error) {
 	l.sketch.add(b, kafka.NoTimestamp)
 	last := b.LastOffset()
 	l.assertPublishable(s, b)
+	if o.Awaited {
+		l.awaited.add(base, last+1)
+	}
 	l.end.Store(last + 1)
 	if t.ended {
 		first := l.mu.open.firstOffset()
@@ -162,7 +170,7 @@ func (s *segment) indexBatch(b batch.Batch, pos, interval int64) {
 	s.unindexed += int64(len(b))
 }
 
-// prepare returns the active segment with room for b. See AppendInReserve for keep.
+// prepare returns the active segment with room for b. See AppendOptions for keep.
 func (l *Log) prepare(b batch.Batch, keep int64) (*segment, error) {
 	if err := l.markDirty(); err != nil {
 		return nil, err

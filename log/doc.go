@@ -3,7 +3,8 @@
 //
 // # Terms
 //
-//   - The log end offset is the offset that the next record will get. Readers may see all records below it.
+//   - The log end offset is the offset that the next record will get. All records below it can be read.
+//   - The high watermark is the offset of the first record whose producer still waits for a sync, or the log end offset.
 //   - Records below the durable end survive a power cut, because their segment or the journal has been synced.
 //   - Below the synced end, the segment itself has been synced.
 //   - The checkpoints are what the log keeps outside its files, in the metadata store. The recovery point is the last synced end that
@@ -17,7 +18,7 @@
 //
 // # Invariants
 //
-//   - recovery point ≤ synced end ≤ durable end ≤ log end offset, and the recovery point never goes back.
+//   - recovery point ≤ synced end ≤ durable end ≤ high watermark ≤ log end offset, and the recovery point never goes back.
 //   - A record that has been staged in the journal keeps its offset and its position, whatever fails: see WriteBack.
 //     A segment is synced before it is sealed or its file is closed.
 //   - A batch is published whole or not at all. Its bytes and its index entry are written before one atomic store of
@@ -133,8 +134,8 @@
 // # Locks
 //
 // The order is Log.compactMu (compaction or garbage collection), Log.segmentsMu (removing or swapping segments), Log.mu
-// (appends, producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone, and
-// staging.mu comes before the journal's lock.
+// (appends, producer state), segment.mu (opening and loading), FileBudget.mu. groupCommit.mu is taken alone, no lock
+// is taken under awaited.mu, and staging.mu comes before the journal's lock.
 //
 // To close a file of another log, a log tries the other's Log.mu and never waits for it. Sealing a segment holds Log.mu
 // while it waits for its turn to sync, so the leader of a group commit takes no lock during its own turn. Readers take

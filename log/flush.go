@@ -206,6 +206,7 @@ func (l *Log) onSynced(end int64) {
 
 // advance moves the durable end, which never goes back.
 func (l *Log) advance(end int64) {
+	l.awaited.release(end) // first, so that a producer that sees its record durable can read it
 	if storeMax(&l.durable, end) && l.o.Advanced != nil {
 		l.o.Advanced()
 	}

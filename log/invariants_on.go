@@ -19,9 +19,9 @@ func (l *Log) assert(holds bool, problem string, offsets ...int64) {
 func (l *Log) assertOffsets(recoveryPoint int64) {
 	synced := l.synced.Load() // from the lowest to the highest, since they only rise
 	durable := l.durable.Load()
-	end := l.end.Load()
-	l.assert(recoveryPoint <= synced && synced <= durable && durable <= end,
-		"recovery point, synced end, durable end and log end are out of order", recoveryPoint, synced, durable, end)
+	watermark := l.HighWatermark()
+	l.assert(recoveryPoint <= synced && synced <= durable && durable <= watermark,
+		"recovery point, synced end, durable end and high watermark are out of order", recoveryPoint, synced, durable, watermark)
 }
 
 // assertPublishable checks that b continues the log inside the active segment s, and that a transactional b is not yet stable. Call it

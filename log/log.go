@@ -230,6 +230,7 @@ type Log struct {
 		lastEarlyRoll int64 // when an EarlyRoll last sealed a segment, in ms
 	}
 	flush     groupCommit
+	awaited   awaited
 	staging   staging
 	forgotten forgottenProducers
 	resolved  resolvedTxns
@@ -241,7 +242,7 @@ type failure struct{ err error }
 // StartOffset is the log start offset: the first that can be read.
 func (l *Log) StartOffset() int64 { return l.start.Load() }
 
-// EndOffset is the log end offset, which is also the high watermark: the offset of the next record.
+// EndOffset is the log end offset: the offset of the next record.
 func (l *Log) EndOffset() int64 { return l.end.Load() }
 
 // DurableEnd is the offset up to which records survive a power cut.

@@ -36,6 +36,7 @@ func Open(o Options) (*Log, error) {
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
 	l.firstUnstable.Store(noneOpen)
+	l.awaited.first.Store(noneAwaited)
 	l.hasMarkers.Store(len(o.TxnIndexes) > 0)
 	for base, t := range o.TxnIndexes {
 		if t.Entries != 0 {

@@ -154,7 +154,7 @@ func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 				kafka.ErrConcurrentTxns, p.id, p.epoch, e.Epoch)
 		}
 	}
-	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()), 0)
+	return l.write(p, e.Seal(nil, e.ProducerID, e.MarkerEpoch, l.o.now()), AppendOptions{})
 }
 
 // now is the wall clock in ms; 0 without Options.Now.

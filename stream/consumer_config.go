@@ -62,10 +62,14 @@ const (
 type Visibility int8
 
 const (
-	// Published shows a record as soon as it is written.
-	Published Visibility = iota
-	// Durable shows a record once it would survive a power cut.
+	// HighWatermark shows a record whose producer waits for a sync (AcksSynced) once that sync has ended. It shows any other record as
+	// soon as those before it are visible. It does not wait for a remote copy. A read-only engine cannot know who waits, and shows
+	// every record that is written.
+	HighWatermark Visibility = iota
+	// Durable shows a record once it would survive a power cut, whatever its producer waits for.
 	Durable
+	// Published shows a record as soon as it is written, even while its producer waits for the sync. On a cluster it means HighWatermark.
+	Published
 )
 
 // ConsumerConfig configures a consumer. The zero value is valid: no group and no assignment.
@@ -83,7 +87,7 @@ type ConsumerConfig struct {
 	Reset Reset
 	// Isolation selects which records are visible. The default is ReadUncommitted.
 	Isolation Isolation
-	// Visibility selects when a record becomes visible. The default is Published.
+	// Visibility selects when a record becomes visible. The default is HighWatermark.
 	Visibility Visibility
 	// Borrow returns records that alias the log's memory instead of copies. They, and the slice that Poll returns, are
 	// valid until the next poll, until the consumer or the engine closes, or until the partition is unassigned or its
@@ -167,7 +171,7 @@ func (c *ConsumerConfig) Validate() error {
 	if c.Isolation != ReadUncommitted && c.Isolation != ReadCommitted {
 		errs = append(errs, fmt.Errorf("%w: Isolation is %d", kafka.ErrInvalidConfig, c.Isolation))
 	}
-	if c.Visibility != Published && c.Visibility != Durable {
+	if c.Visibility < HighWatermark || c.Visibility > Published {
 		errs = append(errs, fmt.Errorf("%w: Visibility is %d", kafka.ErrInvalidConfig, c.Visibility))
 	}
 	errs = append(errs,

@@ -352,9 +352,14 @@ func (c *consumer) visibleEnd(p *broker.Partition) (int64, error) {
 // visibleEndOf is like visibleEnd, but for a given log handle. The handle matters, because a transaction that has ended in one
 // handle may be open in another.
 func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
-	_, end, durable := handle.Bounds()
-	if c.c.Visibility == Durable {
-		end = durable
+	var end int64
+	switch c.c.Visibility {
+	case HighWatermark:
+		end = handle.HighWatermark()
+	case Durable:
+		_, _, end = handle.Bounds()
+	case Published:
+		_, end, _ = handle.Bounds()
 	}
 	if c.c.Isolation == ReadCommitted && !c.readsMarkers {
 		end = min(end, handle.LastStableOffset())

@@ -23,6 +23,7 @@ type LogHandle struct {
 	// epochStarts has an entry for this handle and each earlier one since the engine was opened.
 	epochStarts []epochStart
 	refreshes   throttle
+	watchesSync atomic.Bool  // a timer of syncIfStuckAt is set or running
 	lastExpiry  atomic.Int64 // last run of expireProducers, in wall clock ms
 }
 
@@ -39,20 +40,23 @@ func (f *LogHandle) ValidUpTo(old *LogHandle) int64 {
 }
 
 // Append appends a sealed batch; see log.Log.Append. It is synced in the background; WaitDurable waits for that.
-func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) { return f.append(bt, 0) }
+func (f *LogHandle) Append(bt batch.Batch) (log.Appended, error) {
+	return f.AppendWith(bt, log.AppendOptions{})
+}
 
-// append appends a batch and updates the partition's state. See log.Log.AppendAfterLoss for lostFrom.
-func (f *LogHandle) append(bt batch.Batch, lostFrom int64) (log.Appended, error) {
+// AppendWith appends like Append, with options. A caller that is going to wait for the sync sets o.Awaited.
+func (f *LogHandle) AppendWith(bt batch.Batch, o log.AppendOptions) (log.Appended, error) {
 	p := f.p
 	if p.b.closed.Load() {
 		return log.Appended{}, kafka.ErrClosed
 	}
 	n := int64(len(bt))
-	a, err := f.l.AppendAfterLoss(bt, lostFrom)
+	a, err := f.l.AppendWith(bt, o)
 	if errors.Is(err, kafka.ErrDiskFull) {
 		if keep, mayUseReserve := p.keptFrom(bt); mayUseReserve {
 			p.b.hurryGC()
-			a, err = f.l.AppendInReserve(bt, lostFrom, keep)
+			o.Keep = keep
+			a, err = f.l.AppendWith(bt, o)
 		}
 	}
 	if err != nil {

@@ -184,15 +184,14 @@ func (p *Partition) safeEpoch(o meta.Offset) int32 {
 
 // AppendAfterRestore appends the batch of a Kafka client. After a restore, it lets an idempotent producer continue with the sequence
 // number that it has reached, because some clients would treat the gap as a fatal error.
-func (f *LogHandle) AppendAfterRestore(bt batch.Batch) (log.Appended, error) {
-	a, err := f.Append(bt)
+func (f *LogHandle) AppendAfterRestore(bt batch.Batch, o log.AppendOptions) (log.Appended, error) {
+	a, err := f.AppendWith(bt, o)
 	restored := f.p.b.restored
 	if !errors.Is(err, kafka.ErrOutOfOrderSequence) || bt.Transactional() || bt.ProducerID() >= restored.FirstProducerID {
 		return a, err
 	}
-	lostFrom, err := f.EpochEnd(restored.Epoch - 1)
-	if err != nil {
+	if o.LostFrom, err = f.EpochEnd(restored.Epoch - 1); err != nil {
 		return a, err
 	}
-	return f.append(bt, lostFrom)
+	return f.AppendWith(bt, o)
 }

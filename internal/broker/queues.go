@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/meta"
+	"github.com/runnelmq/runnel/log"
 )
 
 // Calls of a queue do not hold Broker.lifecycle: they open logs, which takes it. Close stops the queues first instead.
@@ -297,6 +298,6 @@ func (h queueHost) appendCopy(t *Topic, c deadletter.Copy) (*LogHandle, error) {
 		return nil, err
 	}
 	b.Append(now, c.Key, c.Value, append(c.Headers, c.Errors...))
-	_, err = f.Append(b.Seal(batch.NoProducer()))
+	_, err = f.AppendWith(b.Seal(batch.NoProducer()), log.AppendOptions{Awaited: true})
 	return f, err
 }

@@ -200,7 +200,7 @@ func TestAppendUnderCloseReportsClose(t *testing.T) {
 				_, err := f.Append(late)
 				result <- err
 			}()
-			for stacks := make([]byte, 1<<20); bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte(".AppendAfterLoss(")) < 2; {
+			for stacks := make([]byte, 1<<20); bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("(*Log).AppendWith(")) < 2; {
 				runtime.Gosched()
 			}
 			l.closed.Store(true)

@@ -91,8 +91,8 @@ func (s *slowRecord) end(*instance) {
 	}
 }
 
-// SlowNextSync makes the next sync of one of the topic's partitions take d. Its records can be read meanwhile, unless a consumer's
-// Visibility is Durable, and PowerCut loses them. If the context of a ProduceSync or ProducerConfig.DeliveryTimeout ends first, the
+// SlowNextSync makes the next sync of one of the topic's partitions take d. Consumers wait for it as their Visibility says, and
+// PowerCut loses its records. If the context of a ProduceSync or ProducerConfig.DeliveryTimeout ends first, the
 // error matches ErrOutcomeUnknown, and the record is kept. lift or a crash ends the delay at once.
 func SlowNextSync(t testing.TB, eng *stream.Engine, topic string, d time.Duration) (lift func()) {
 	t.Helper()

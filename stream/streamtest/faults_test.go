@@ -189,7 +189,7 @@ func TestPowerCutDuringASlowSync(t *testing.T) {
 		lift := streamtest.SlowNextSync(f, f.eng, "in", time.Hour)
 		p, outcome := f.producer(stream.ProducerConfig{}), make(chan error)
 		go func() { outcome <- f.send(p, "in", "a") }()
-		f.polls(f.consumer(stream.ConsumerConfig{MaxWait: time.Minute}), "a")
+		f.polls(f.consumer(stream.ConsumerConfig{Visibility: stream.Published, MaxWait: time.Minute}), "a")
 		f.eng = streamtest.PowerCut(f, f.eng)
 		kit.Is(f, <-outcome, stream.ErrOutcomeUnknown)
 		lift()

@@ -112,13 +112,14 @@ func (p *fetchPartition) refresh(catalog *broker.Catalog, committed bool) (err e
 	if p.f, err = logAtEpoch(p.p, p.epoch); err != nil {
 		return err
 	}
-	stable := p.f.LastStableOffset() // first, so that it is not beyond the end
-	start, end, _ := p.f.Bounds()
-	p.bounds, p.limit = logBounds{start, max(start, stable), end}, end
+	start, _, _ := p.f.Bounds()
+	watermark := p.f.HighWatermark()
+	stable := min(p.f.LastStableOffset(), watermark)
+	p.bounds, p.limit = logBounds{start, max(start, stable), watermark}, watermark
 	if committed {
 		p.limit = p.bounds.stable
 	}
-	if p.offset < start || p.offset > end {
+	if p.offset < start || p.offset > p.f.EndOffset() {
 		return kafka.ErrOffsetOutOfRange
 	}
 	return nil
@@ -131,7 +132,7 @@ func (p *fetchPartition) available(wanted int64) int64 {
 	}
 	n, err := p.f.BytesFrom(p.offset)
 	var hidden int64
-	if err == nil && p.limit < p.bounds.end {
+	if err == nil && p.limit < p.f.EndOffset() {
 		hidden, err = p.f.BytesFrom(p.limit)
 	}
 	if err != nil || n == math.MaxInt64 { // a sealed segment gets no more

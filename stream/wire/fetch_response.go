@@ -69,7 +69,7 @@ func sameTopic(ps []*fetchPartition) int {
 func (p *fetchPartition) encode(e *encoder, version int16, committed bool) {
 	e.int32(p.number)
 	e.int16(partitionCode(p.err, version >= 6))
-	e.int64(p.bounds.end)
+	e.int64(p.bounds.watermark)
 	e.int64(p.bounds.stable)
 	if version >= 5 {
 		e.int64(p.bounds.start)

@@ -37,7 +37,7 @@ type fetchKey struct {
 	number int32
 }
 
-type logBounds struct{ start, stable, end int64 }
+type logBounds struct{ start, stable, watermark int64 }
 
 var unknownBounds = logBounds{-1, -1, -1}
 
@@ -51,7 +51,7 @@ type fetchPartition struct {
 	p      *broker.Partition
 	f      *broker.LogHandle
 	bounds logBounds
-	limit  int64 // bounds.stable or bounds.end
+	limit  int64 // bounds.stable or bounds.watermark
 	err    error
 	got    log.Fetched
 	lease  fetchLease

@@ -69,9 +69,10 @@ func (c *conn) listOffset(
 	if err != nil {
 		return offsetNotFound, err
 	}
-	start, limit, _ := f.Bounds()
+	start, _, _ := f.Bounds()
+	limit := f.HighWatermark()
 	if committed {
-		limit = max(start, f.LastStableOffset())
+		limit = max(start, min(limit, f.LastStableOffset()))
 	}
 	switch req.Timestamp {
 	case listLatest:

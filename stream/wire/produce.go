@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/copies/replica"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 )
 
@@ -235,7 +236,7 @@ func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {
 	if err != nil {
 		return err
 	}
-	done, err := f.AppendAfterRestore(b.records)
+	done, err := f.AppendAfterRestore(b.records, log.AppendOptions{Awaited: c.syncsFirst(call)})
 	ticket.Settle()
 	if err != nil {
 		return kafka.Storage(err)

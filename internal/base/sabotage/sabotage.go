@@ -13,6 +13,8 @@ const (
 	NoSync Switch = "no-sync-before-ack"
 	// SyncBeforeWrite treats as durable what was written while the sync was running.
 	SyncBeforeWrite Switch = "sync-before-write"
+	// VisibleBeforeSync shows readers a record whose producer still waits for its sync.
+	VisibleBeforeSync Switch = "visible-before-sync"
 	// NoDirSync acknowledges records in a segment whose name is not durable.
 	NoDirSync Switch = "no-dir-sync-after-roll"
 	// KeepTail leaves the torn tail in place in recovery.
@@ -113,7 +115,7 @@ const (
 
 // All are the switches.
 var All = []Switch{
-	NoSync, SyncBeforeWrite, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
+	NoSync, SyncBeforeWrite, VisibleBeforeSync, NoDirSync, KeepTail, IgnoreCRC, TrustProducers, RetrySync, Unmap, SwapNoSync, DirSyncFirst,
 	AnyGeneration, CommitAhead, MarkerFirst, DecisionNoSync, AttemptLate, AcceptAhead, JournalNoSync, JournalFreedEarly,
 	ReplayAnyTopic, MetadataFirst, GCOpenJob, TickTwice, JobLost, JobEarly, KeyOverLimit, KeyOutOfOrder, IDForgotten,
 	CancelIgnored, VoucherLost, NoteNotSynced, SignalMissed, ChildUnreported, ReplaceDropped,

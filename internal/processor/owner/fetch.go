@@ -57,7 +57,7 @@ func newFetcher(ctx context.Context, t *term) (*fetcher, error) {
 	ctx = t.reader.Mark(ctx)
 	consumer, err := t.host.Client.NewConsumer(ctx, config)
 	if errors.Is(err, stream.ErrUnsupported) {
-		config.Visibility = stream.Published
+		config.Visibility = stream.HighWatermark
 		consumer, err = t.host.Client.NewConsumer(ctx, config)
 	}
 	if err != nil {

@@ -208,7 +208,7 @@ const clusterWait, quietPolls = 100 * time.Millisecond, 20
 
 // scan reads all partitions up to their ends.
 func (s *Snapshot) scan(ctx context.Context, c stream.Client, level stream.Isolation, fn func(*stream.Record)) error {
-	config := stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: level, MaxWait: -1}
+	config := stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: level, Visibility: stream.Published, MaxWait: -1}
 	patience := 1 // empty polls in a row
 	if _, local := c.(*stream.Engine); !local {
 		config.MaxWait = clusterWait

@@ -100,7 +100,7 @@ func (r *txnReader) some() {
 	n := 1 + h.r.IntN(5)
 	ready := 0
 	for _, p := range h.tps {
-		if !r.paused[p] && r.c.Visibility == stream.Published {
+		if !r.paused[p] && r.c.Visibility != stream.Durable {
 			ready += len(h.logs[p].view(r.c.Isolation, r.pos[p]))
 		}
 	}
@@ -149,7 +149,7 @@ func (r *txnReader) drain() {
 			continue
 		}
 		for _, it := range l.view(r.c.Isolation, r.pos[p]) {
-			if r.c.Visibility == stream.Published || it.offset < l.durable {
+			if r.c.Visibility != stream.Durable || it.offset < l.durable {
 				r.h.fatal("%+v: %q at %v %d is not read", r.c, it.value, p, it.offset)
 			}
 		}
@@ -167,7 +167,7 @@ func (r *txnReader) positions(drained bool) {
 		if at < r.pos[p] || at > max(limit, r.pos[p]) || len(view) > 0 && at > view[0].offset {
 			r.h.fatal("%+v: position of %v is %d, the last record is before %d, the limit is %d", r.c, p, at, r.pos[p], limit)
 		}
-		if drained && !r.paused[p] && r.c.Visibility == stream.Published && at != max(limit, r.pos[p]) {
+		if drained && !r.paused[p] && r.c.Visibility != stream.Durable && at != max(limit, r.pos[p]) {
 			r.h.fatal("%+v: position of %v is %d, and it has read everything up to %d", r.c, p, at, limit)
 		}
 	}
