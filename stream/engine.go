@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path"
 	"path/filepath"
 	"sync"
@@ -143,11 +142,8 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
 	events, logs := new(usercode.Queue), new(usercode.Queue)
-	o.Logger = usercode.Logger(escapingHandler{o.Logger.Handler()}, logs)
+	o.Logger = usercode.Logger(escapingHandler{client.LoggerOrDefault(o.Logger).Handler()}, logs)
 	o.Events.runOn(events, o.Logger)
 	defer func() { // programs look at what recovery has reported as soon as Open returns
 		usercode.AwaitFor(cmp.Or(o.CloseTimeout, defaultCloseTimeout), events.Done())

@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -64,8 +65,8 @@ func (in *Instance) Run(ctx context.Context, serve func(context.Context, *Engine
 		if !isTakenOver || ctx.Err() != nil {
 			return err
 		}
-		if err != nil && o.Logger != nil {
-			o.Logger.Warn("standing by again after a takeover", "error", err)
+		if err != nil {
+			client.LoggerOrDefault(o.Logger).Warn("standing by again after a takeover", "error", err)
 		}
 		hidden.Of(&o).OutlastsOutages = true // the settings have worked, and the outage may be why it was replaced
 	}

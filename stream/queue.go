@@ -107,7 +107,7 @@ func (e *Engine) NewQueue(ctx context.Context, c QueueConfig) (Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	backoff := client.JobBackoff{Custom: c.Backoff, Logger: e.o.Logger, Queue: c.Group}
 	opening := backend.OpeningOf(ctx)
-	options := member.Options{Backoff: &backoff, DefersSettings: opening.DefersSettings, Drops: opening.Drops}
+	options := member.Options{Backoff: &backoff, DefersSettings: opening.DefersSettings}
 	member, err := e.joinQueue(ctx, &c, options)
 	if err != nil {
 		return nil, err
@@ -138,11 +138,6 @@ func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options member.O
 	options.Rate = c.Rate
 	options.Prioritize = c.Prioritize
 	options.FromGroup = c.FromGroup
-	if options.Drops != nil && !e.o.Logger.Enabled(ctx, slog.LevelWarn) {
-		options.Drops = usercode.Logger(escapingHandler{options.Drops.Handler()}, e.logs)
-	} else {
-		options.Drops = nil
-	}
 	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
 	if err != nil {
 		return nil, err

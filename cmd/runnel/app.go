@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -108,8 +109,12 @@ func (a *app) now() time.Time {
 // logger returns a logger that prints its lines as notes.
 func (a *app) logger() *slog.Logger { return slog.New(slog.NewTextHandler(noteWriter{a.out}, nil)) }
 
+// warnings returns the logger of a client or an engine that runs in the background of one command.
+func (a *app) warnings() *slog.Logger { return client.RateLimitedLogger(ops.WarningsTo(a.out)) }
+
 func (a *app) targetOptions() ops.Options {
 	o := ops.Options{Observer: a.out, NoSocket: a.noSocket, Engine: stream.Options{WallClock: a.clock, QuickClose: a.quickClose}}
+	o.Engine.Logger = slog.New(slog.DiscardHandler) // the operations report what they find, in their own words
 	o.Engine.Events.BatchesCut = func(tp stream.TopicPartition, end, _, records int64, quarantine string) {
 		a.out.Notef("%s: recovery ended the log at offset %d, and moved %d later records to %q", tp, end, records, quarantine)
 	}

@@ -67,6 +67,7 @@ A run that fails or is killed can be repeated, and writes no record twice. DIR k
 func (a *app) move(t *ops.Target, to *clusterFlags, o move.Options) error {
 	to.options.ClientID = "runnel-move"
 	to.options.FullQueues = o.FullQueues
+	to.options.Logger = a.warnings()
 	client, err := to.connect(a.ctx)
 	if err != nil {
 		return err

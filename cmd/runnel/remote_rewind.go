@@ -96,7 +96,7 @@ func (a *app) rewind(store remote.Store, at time.Time, workDir string) (err erro
 	}
 
 	// A shorter Keep than the service's would delete a part of its history.
-	o := stream.Options{Remote: &stream.Remote{Store: store, Keep: maxDelay}, WallClock: a.clock}
+	o := stream.Options{Remote: &stream.Remote{Store: store, Keep: maxDelay}, WallClock: a.clock, Logger: a.warnings()}
 	hidden.Of(&o).Rewinds = true
 	eng, err := stream.OpenContext(a.ctx, dir, &o)
 	if err != nil {

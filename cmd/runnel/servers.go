@@ -68,6 +68,7 @@ func takeNameWithServers(c *cobra.Command, args []string) error {
 // connectToServers returns a client for all queues that the servers have.
 func (a *app) connectToServers() (stream.Client, error) {
 	a.servers.options.ClientID = cmp.Or(a.servers.options.ClientID, "runnel-command")
+	a.servers.options.Logger = a.warnings()
 	if a.servers.needsNoQueues {
 		return a.servers.connect(a.ctx)
 	}

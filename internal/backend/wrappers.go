@@ -2,7 +2,6 @@ package backend
 
 import (
 	"context"
-	"log/slog"
 
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 )
@@ -15,8 +14,6 @@ import (
 type Opening struct {
 	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
 	DefersSettings bool
-	// Drops, unless nil, is the logger for what the queue drops, if the queue runs in this process and its client has no logger.
-	Drops *slog.Logger
 	// Opened, unless nil, is called before NewQueue succeeds. From then on, declare says which kinds the new value runs; see package
 	// kinds. declare does not wait, and keeps its argument. Its calls must not overlap.
 	Opened func(declare func([]kinds.Kind))

@@ -7,6 +7,29 @@ import (
 	"time"
 )
 
+// LoggerOrDefault returns logger. In place of nil it returns one that passes warnings and errors to slog.Default, so that a program
+// hears of what goes wrong, and of nothing else. That logger is rate-limited, since nobody has asked for its lines.
+func LoggerOrDefault(logger *slog.Logger) *slog.Logger {
+	if logger != nil {
+		return logger
+	}
+	return RateLimitedLogger(slog.New(warningsHandler{slog.Default().Handler()}))
+}
+
+type warningsHandler struct{ slog.Handler }
+
+func (h warningsHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && h.Handler.Enabled(ctx, level)
+}
+
+func (h warningsHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warningsHandler{h.Handler.WithAttrs(attrs)}
+}
+
+func (h warningsHandler) WithGroup(name string) slog.Handler {
+	return warningsHandler{h.Handler.WithGroup(name)}
+}
+
 // The limits of a RateLimitedLogger. Producers choose the kinds of jobs, so the number of kinds is limited too.
 const (
 	linesPerPeriod = 10
@@ -40,10 +63,12 @@ type lineCount struct {
 
 func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	key := lineKey{message: r.Message}
+	hasNote := false // of another RateLimitedLogger in front of this one
 	for a := range r.Attrs {
 		if a.Key == "kind" {
 			key.kind = a.Value.String()
 		}
+		hasNote = hasNote || a.Equal(omissionNote())
 	}
 
 	lines, omitted := h.lines.add(key)
@@ -54,10 +79,14 @@ func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
 	if omitted > 0 {
 		r.AddAttrs(slog.Int("omitted", omitted))
 	}
-	if lines == linesPerPeriod {
-		r.AddAttrs(slog.String("note", "further lines like this are omitted for up to a minute"))
+	if lines == linesPerPeriod && !hasNote {
+		r.AddAttrs(omissionNote())
 	}
 	return h.Handler.Handle(ctx, r)
+}
+
+func omissionNote() slog.Attr {
+	return slog.String("note", "further lines like this are omitted for up to a minute")
 }
 
 // add counts a line, and returns the number of lines in the current period. For the first line of a period, it also returns how

@@ -131,7 +131,6 @@ func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 		ended.Time = old.Time
 	case outcome == jobtable.Died:
 		ended.Value = []byte(job.Reason)
-		p.logUnseenDeath(job, e)
 	case outcome == jobtable.Succeeded:
 		ended.Value = e.Result
 		if e.Voucher != nil {
@@ -154,15 +153,6 @@ func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 		ended.Value = []byte(cause)
 	}
 	notes.ReportEnd(p.Partition, job, ended.End)
-}
-
-// logUnseenDeath tells package job of a death that none of its handlers has caused. The queue's own logger gets all deaths.
-func (p *partition) logUnseenDeath(job *jobtable.Job, e *rules.Event) {
-	isHandlers := e.Kind == rules.Rejected || (e.Kind == rules.Released && !rules.WasSilent(job))
-	if q := p.queue; q.hasJobLogger && !isHandlers {
-		q.ledger.Drops.Error("job is dead", "queue", q.ledger.Name, "id", job.ID, "partition", p.TP, "offset", job.Offset,
-			"error", job.Reason)
-	}
 }
 
 // readyBatch is the jobs that become ready together. Ready jobs go batch by batch, and by offset within one, so a record

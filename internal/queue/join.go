@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -67,10 +66,6 @@ func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, erro
 	}
 
 	m := q.members.New(settings.Topics, options)
-	if options.Drops != nil {
-		q.ledger.Drops = client.RateLimitedLogger(options.Drops)
-		q.hasJobLogger = true
-	}
 	q.members.Configure(m, settings, options)
 	q.applyBounds()
 	q.members.Admit(m)

@@ -60,7 +60,6 @@ type Queue struct {
 	isBounded atomic.Bool
 	pace      overload.Pace
 
-	hasJobLogger bool // ledger.Queue.Drops is the logger of package job
 	hasAllTables bool // see loadAllTables
 	isWatching   bool // the logs wake the partitions; see updateWatch
 	wallWatch    clock.WallWatch

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -109,7 +110,9 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *Fault) (_ *r
 	r.ctx, r.fail = context.WithCancelCause(ctx)
 	defer r.fail(nil)
 
-	if r.eng, err = stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{Partitions: c.config.Partitions}}); err != nil {
+	// The engine would warn of the faults that the run itself causes.
+	options := stream.Options{AutoCreate: &stream.TopicConfig{Partitions: c.config.Partitions}, Logger: slog.New(slog.DiscardHandler)}
+	if r.eng, err = stream.OpenMemory(&options); err != nil {
 		return nil, fmt.Errorf("open an engine in memory: %w", err)
 	}
 	defer func() { err = errors.Join(err, r.eng.Close()) }()

@@ -38,7 +38,7 @@ type ForwardOptions struct {
 	// topic. They are logged, and count as Dropped in the metrics. Set it on an unattended device. By default their
 	// partition waits for a repair, and if it has lost its end, it also refuses new records.
 	SkipCorrupt bool
-	// Logger is told of errors, dropped records and dead letters. Default: slog.Default().
+	// Logger is told of errors, dropped records and dead letters. Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 }
 
@@ -117,7 +117,7 @@ func Forward(ctx context.Context, from *stream.Engine, seeds []string, o Forward
 	}
 	var logs usercode.Queue
 	defer logs.Settle()
-	logger := usercode.Logger(cmp.Or(o.Logger, slog.Default()).Handler(), &logs)
+	logger := usercode.Logger(client.LoggerOrDefault(o.Logger).Handler(), &logs)
 	f.status.logger = client.RateLimitedLogger(logger).With("forwarder", o.Name)
 	remove, ok := internals.AddForwarder(from, o.Name, f.metrics)
 	if !ok {

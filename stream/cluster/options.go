@@ -21,6 +21,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
@@ -115,7 +116,7 @@ type Options struct {
 	// MetadataMaxAge is how often active producers and consumers look for topics, partitions and settings that other
 	// clients have changed (metadata.max.age.ms). Default: 5 seconds.
 	MetadataMaxAge time.Duration
-	// Logger receives the errors that no call can return. Default: they are discarded.
+	// Logger receives the errors that no call can return. Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 	// RecordsSkipped, if not nil, is called when a consumer of this client skips records; see stream.Events.RecordsSkipped. It
 	// should return quickly, and should not call the client.
@@ -194,7 +195,7 @@ func (o *Options) withDefaults() (Options, error) {
 	d.hasOwnTimeout = d.RequestTimeout != 0
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, 30*time.Second)
 	d.MetadataMaxAge = cmp.Or(d.MetadataMaxAge, 5*time.Second)
-	d.Logger = cmp.Or(d.Logger, slog.New(slog.DiscardHandler))
+	d.Logger = client.LoggerOrDefault(d.Logger)
 	if d.Dial == nil {
 		d.Dial = new(net.Dialer).DialContext
 	}

@@ -18,7 +18,8 @@ import (
 type Config struct {
 	// Jobs must not be empty.
 	Jobs []Job
-	// Logger gets the errors after which Run retries, warnings, late jobs, and ticks that are dropped or skipped; nil: slog.Default.
+	// Logger gets the errors after which Run retries, warnings, late jobs, and ticks that are dropped or skipped.
+	// Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 	// WallClock says when ticks are due; nil: time.Now. Like stream.Options.WallClock, it is for tests that step the clock; timers still
 	// use package time. Several goroutines call it.
@@ -55,7 +56,7 @@ func Run(ctx context.Context, client stream.Client, c Config) error {
 	ctx = usercode.OrBackground(ctx)
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	logger := cmp.Or(c.Logger, slog.Default())
+	logger := loggerOrDefault(c.Logger)
 	wall := clock{wall: c.WallClock}
 	drops := &dropLog{logger: logger}
 	defer drops.flush()

@@ -22,7 +22,8 @@ type SchedulerConfig struct {
 	// Name identifies the set of jobs across restarts and instances; "": "default". It has up to 32 letters, digits,
 	// dots, hyphens and underscores.
 	Name string
-	// Logger gets the errors after which Scheduler.Run retries, warnings, and ticks that are dropped or skipped; nil: slog.Default.
+	// Logger gets the errors after which Scheduler.Run retries, warnings, and ticks that are dropped or skipped.
+	// Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 	// WallClock is as in Config.
 	WallClock func() time.Time
@@ -77,7 +78,7 @@ func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Schedu
 	name := cmp.Or(c.Name, "default")
 	s := &Scheduler{
 		name: name, client: client, clock: clock{wall: c.WallClock}, txnSize: newTxnSize(client),
-		logger: cmp.Or(c.Logger, slog.Default()).With("scheduler", name),
+		logger: loggerOrDefault(c.Logger).With("scheduler", name),
 		closed: make(chan struct{}), turn: make(chans.Mutex, 1), table: newTable(client, name),
 	}
 	s.drops.logger = s.logger

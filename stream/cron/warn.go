@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -81,3 +82,6 @@ func warnOfSchedules(logger *slog.Logger, groups []*jobGroup, now int64) {
 		}
 	}
 }
+
+// loggerOrDefault is for the functions whose parameter hides package client.
+func loggerOrDefault(logger *slog.Logger) *slog.Logger { return client.LoggerOrDefault(logger) }

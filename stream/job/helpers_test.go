@@ -118,9 +118,6 @@ func runRig(t *testing.T, kind backendtest.Kind, options stream.Options, config 
 
 func (r *rig) connect(kind backendtest.Kind, options stream.Options) {
 	options.Logger = r.config.Logger
-	if kind == backendtest.Engine { // an engine has no logger by default
-		options.Logger = slog.New(slog.DiscardHandler)
-	}
 	if kind.IsElected() {
 		r.cluster = backendtest.NewCluster(r.T, kind, &options)
 		r.client = r.cluster.Start()

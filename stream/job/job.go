@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
@@ -26,7 +26,7 @@ func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 	if j.attempt.queue != nil {
 		return &j.attempt
 	}
-	return &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: slog.Default()}, delivery: j.Delivery}
+	return &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: client.LoggerOrDefault(nil)}, delivery: j.Delivery}
 }
 
 // Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see stream.Delivery.Finish. With a nil

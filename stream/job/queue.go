@@ -37,9 +37,9 @@ type Config struct {
 	KeepRecords bool
 	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
 	Producer stream.ProducerConfig
-	// Logger gets each job's first failure and its death, panics, and warnings of mistakes; nil: slog.Default. Each of these is
-	// rate-limited to ten lines a minute for a kind. If the queue runs in this process and its client has no logger, Logger also gets the
-	// signals and jobs that the queue drops.
+	// Logger gets each job's first failure and its death, panics, and warnings of mistakes. Each of these is rate-limited to ten lines a
+	// minute for a kind. Default: warnings and errors go to slog.Default. The signals and jobs that the queue drops go to the logger of
+	// the client that runs the queue.
 	Logger *slog.Logger
 }
 
@@ -132,7 +132,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	logger := cmp.Or(config.Logger, slog.Default())
+	logger := client.LoggerOrDefault(config.Logger)
 	q := &Queue{
 		config: config.queueConfig(), logger: client.RateLimitedLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
 	}
@@ -149,7 +149,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	opening := backend.Opening{DefersSettings: true, Drops: logger, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
+	opening := backend.Opening{DefersSettings: true, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
 	if q.queue, err = newQueue(backend.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
 	}

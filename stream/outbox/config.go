@@ -43,8 +43,8 @@ type Config struct {
 	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>. A TransactionTimeout of 0 means 10 s
 	// here, since all jobs wait that long for a relay that has died in its transaction.
 	Producer stream.ProducerConfig
-	// Logger gets the errors after which Run retries, rows that cannot be produced, restores, and reads that a standby has answered; nil:
-	// slog.Default.
+	// Logger gets the errors after which Run retries, rows that cannot be produced, restores, and reads that a standby has answered.
+	// Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 	// Schema is the schema of PostgreSQL that has the tables; "": each statement uses the search_path of its connection. Set it if that
 	// differs between connections. It has up to 63 letters, digits, underscores and hyphens, whose case counts, and must exist.

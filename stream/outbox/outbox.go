@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -14,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -55,7 +55,7 @@ func New(db *sql.DB, c Config) *Outbox {
 }
 
 func (o *Outbox) logger() *slog.Logger {
-	return cmp.Or(o.config.Logger, slog.Default()).With("outbox", o.config.Name)
+	return client.LoggerOrDefault(o.config.Logger).With("outbox", o.config.Name)
 }
 
 // Schema returns the statements that create the tables and their indexes, unless they exist. Execute them in one call,

@@ -1,12 +1,12 @@
 package state
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"log/slog"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/look"
@@ -23,7 +23,7 @@ type ExportOptions struct {
 	Cache string
 	// AcceptLoss exports what a damaged state topic still has. Keys may then be missing, have older values, or be back after a deletion.
 	AcceptLoss bool
-	// Logger gets warnings and the progress of a long load; nil: slog.Default.
+	// Logger gets warnings and the progress of a long load. Default: warnings go to slog.Default.
 	Logger *slog.Logger
 }
 
@@ -40,7 +40,7 @@ func Export(ctx context.Context, c stream.Client, name string, w io.Writer, o Ex
 		return fault.Invalid("the client or the writer is nil")
 	}
 	ctx = usercode.OrBackground(ctx)
-	logger := cmp.Or(o.Logger, slog.Default()).With("processor", name)
+	logger := client.LoggerOrDefault(o.Logger).With("processor", name)
 	snapshot, err := look.Open(ctx, c, name, look.Options{Cache: o.Cache, AcceptLoss: o.AcceptLoss, Logger: logger})
 	if err != nil {
 		return err

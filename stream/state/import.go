@@ -1,13 +1,13 @@
 package state
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/repair"
 	"github.com/runnelmq/runnel/stream"
@@ -80,7 +80,7 @@ func Import(ctx context.Context, c stream.Client, name string, r io.Reader, o Im
 	if c == nil || r == nil {
 		return ImportReport{}, fault.Invalid("the client or the reader is nil")
 	}
-	o.Logger = cmp.Or(o.Logger, slog.Default()).With("processor", name)
+	o.Logger = client.LoggerOrDefault(o.Logger).With("processor", name)
 	report, err := repair.Import(usercode.OrBackground(ctx), c, name, r, repair.Options(o), nil)
 	for _, note := range report.Notes {
 		o.Logger.Warn("the import has a note", "note", note)

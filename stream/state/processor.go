@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/owner"
@@ -56,7 +57,8 @@ type Config struct {
 	// Producer configures the producers of the output and of Input.Send. It must have no Name, no TransactionalID, and not AcksNone.
 	// Its interceptors do not see the records of the state.
 	Producer stream.ProducerConfig
-	// Logger gets failures, dead letters and the progress of a long load, each at most ten times a minute; nil: slog.Default.
+	// Logger gets failures, dead letters and the progress of a long load, each at most ten times a minute.
+	// Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
 	// Strict turns on three rules that every new program should have. It can be turned on for an existing state. Without it, the
 	// processor warns when it meets the first or the third case.
@@ -128,7 +130,7 @@ func withDefaults(c stream.Client, config Config) (processor.Config, error) {
 		return processor.Config{}, fault.Invalid("the client is nil")
 	}
 	config.Idle = cmp.Or(config.Idle, defaultIdle)
-	config.Logger = cmp.Or(config.Logger, slog.Default())
+	config.Logger = client.LoggerOrDefault(config.Logger)
 	return processor.Config(config), config.Validate()
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -23,8 +22,6 @@ type Options struct {
 	FromGroup  string  // see queue.Host.Reserve
 	// Backoff becomes the backoff of the queue's external members, and remains so after this member has left.
 	Backoff *client.JobBackoff
-	// Drops, unless nil, becomes the logger for what the queue drops; see ledger.Queue.Drops.
-	Drops *slog.Logger
 
 	// External, unless nil, describes a member in another process, which takes numbered leases.
 	External *External

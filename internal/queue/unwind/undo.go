@@ -214,10 +214,9 @@ func (u *Unwinder) enqueue(of ledger.Key, id string, undo jobtable.Undo) {
 	}
 	pin := &Pin{Queue: q.Name, Undo: undo, unwinder: u, of: of, job: jobtable.UndoJob{Name: undo.Name}}
 	u.enqueuing[of] = pin
-	drops := q.Drops
 	q.Goroutines.Go(func() {
 		if err := u.Produce(pin); err != nil && !errors.Is(err, kafka.ErrClosed) {
-			drops.Error("cannot enqueue an undo; will retry", "queue", q.Name, "id", id, "undo", undo.Name, "error", err)
+			q.Drops.Error("cannot enqueue an undo; will retry", "queue", q.Name, "id", id, "undo", undo.Name, "error", err)
 		}
 	})
 }

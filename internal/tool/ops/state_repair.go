@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"time"
 
@@ -65,7 +64,7 @@ func exportState(ctx context.Context, b backendClient, req StateExportRequest, o
 	if req.Cache != "" && !filepath.IsAbs(string(req.Cache)) {
 		return fmt.Errorf("%w: the cache %q is not an absolute path", stream.ErrInvalidConfig, req.Cache)
 	}
-	options := look.Options{Cache: string(req.Cache), AcceptLoss: req.AcceptLoss, Logger: warningsTo(out), Progress: progressTo(out)}
+	options := look.Options{Cache: string(req.Cache), AcceptLoss: req.AcceptLoss, Logger: WarningsTo(out), Progress: progressTo(out)}
 	s, err := look.Open(ctx, b.client, req.Processor, options)
 	if errors.Is(err, stream.ErrUnknownTopic) {
 		return fmt.Errorf("%w; if its topic was deleted, --cache exports from the Config.Dir of an instance",
@@ -136,7 +135,7 @@ func (c stateChanger) importFile(ctx context.Context, b backendClient, req State
 		Drop: req.Drop, Recompute: req.Recompute, Keep: req.Keep, Table: string(req.Table), ResetClock: req.ResetClock, Clock: req.Clock,
 		Shards: req.Shards, ByKey: req.ByKey, ByFirstPart: req.ByFirstPart, Copy: req.Copy,
 		Partitioner: partitioner, AllowMisplaced: req.AllowMisplaced,
-		Replace: req.Replace, Force: req.Force, DryRun: !c.execute, Logger: warningsTo(out),
+		Replace: req.Replace, Force: req.Force, DryRun: !c.execute, Logger: WarningsTo(out),
 	}, progressTo(out))
 	if errors.Is(err, stream.ErrGroupNotEmpty) && !out.inProgram() {
 		out.Notef("no program has the directory open, so the instances are those of the last run; they block only a dry run")
@@ -191,25 +190,4 @@ func deleteState(ctx context.Context, b backendClient, name string, inProgram bo
 		}
 	}
 	return b.explainUnknown(ctx, name, staterepair.Delete(ctx, b.client, name))
-}
-
-// warningsTo returns a logger that sends its warnings and errors as notes.
-func warningsTo(o Observer) *slog.Logger { return slog.New(noteHandler{o}) }
-
-// noteHandler leaves out the attributes of its logger, which only repeat the request.
-type noteHandler struct{ observer Observer }
-
-func (h noteHandler) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn
-}
-func (h noteHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
-func (h noteHandler) WithGroup(string) slog.Handler      { return h }
-
-func (h noteHandler) Handle(_ context.Context, r slog.Record) error {
-	text := r.Message
-	for attribute := range r.Attrs {
-		text += "; " + attribute.String()
-	}
-	h.observer.Notef("%s", text)
-	return nil
 }

@@ -127,9 +127,6 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 		return nil, err
 	}
 	l.update(func() {
-		if opening.Drops != nil {
-			l.drops.Store(opening.Drops)
-		}
 		l.mu.open++
 		l.mu.topics = ledger.SortedSet(slices.Concat(l.mu.topics, config.Topics))
 		l.mu.isWorker = l.mu.isWorker || !opening.DefersSettings
@@ -140,7 +137,6 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 			l.mu.open--
 			l.mu.isWorker = l.mu.isWorker && l.mu.open > 0
 			if l.mu.open == 0 {
-				l.drops.Store(nil)
 				l.mu.topics = nil
 			}
 		})

@@ -254,7 +254,7 @@ func (t *term) Call(ctx context.Context, request []byte) ([]byte, error) {
 	defer t.users.Done()
 	serving, cancel := within(ctx, t.ctx)
 	defer cancel()
-	reply, err := t.keeper.Serve(serving, keeper.Peer{ClientID: t.ClientID, Drops: t.drops.Load()}, request)
+	reply, err := t.keeper.Serve(serving, keeper.Peer{ClientID: t.ClientID}, request)
 	if err != nil {
 		return nil, err
 	}

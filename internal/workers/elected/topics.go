@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -30,7 +28,6 @@ type site struct {
 	queue                 string // also the name of its group
 	state, calls, replies string // its topics
 	transactionalID       string
-	drops                 atomic.Pointer[slog.Logger] // the last of a backend.Opening, while a queue is open
 }
 
 func newSite(o *Options, queue string) *site {

@@ -114,7 +114,7 @@ func (o *openCall) open(ctx context.Context, in *incoming, declared declaration)
 	}
 	options := member.Options{
 		External: &member.External{ID: o.worker, ClientID: in.ClientID, Host: in.Host},
-		Rejoins:  o.rejoins, DefersSettings: o.defersSettings, Drops: in.Drops,
+		Rejoins:  o.rejoins, DefersSettings: o.defersSettings,
 	}
 	member, err := in.host.JoinQueue(ctx, o.config, options)
 	if err != nil {

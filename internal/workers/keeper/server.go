@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -52,8 +51,7 @@ func NewServer(engine *stream.Engine) *Server {
 
 // Peer describes where a call comes from.
 type Peer struct {
-	ClientID, Host string       // for the descriptions of a queue
-	Drops          *slog.Logger // see backend.Opening; nil for another process
+	ClientID, Host string // for the descriptions of a queue
 }
 
 // incoming holds the server and the details of one call that is being served.
