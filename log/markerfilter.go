@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -13,6 +14,11 @@ import (
 // writer the transaction indexes cannot be trusted, so it reads ahead to the marker of each transaction. It remembers one search
 // for each transaction that is open at the reader's position. The zero value is ready.
 type MarkerFilter struct {
+	// PresumesAborts lets the reader pass a transaction that a crash has left open, and that the next writer is expected to abort. A
+	// Kafka client may still commit it. The reader then gets kafka.ErrLocked, once, at that marker.
+	PresumesAborts bool
+	presumed       map[int64]bool // by producer id: the reader has passed batches of such a transaction, and not yet its marker
+
 	indexed      AbortFilter
 	hasMetWriter bool // indexed no longer works
 
@@ -35,19 +41,49 @@ type markerSearch struct {
 func (f *MarkerFilter) Outcome(c *Cursor, b batch.Batch) (_ Outcome, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
 	f.held = Range{}
-	if !b.Transactional() || b.Control() || b.Empty() {
+	if b.Control() {
+		return Committed, f.checkPresumed(b)
+	}
+	if !b.Transactional() || b.Empty() {
 		return Committed, nil
 	}
 
 	// Until a writer comes, the checkpoints know more than the markers: a crash may have taken the marker of a commit.
-	if stable := c.l.resolved.stable; b.LastOffset() < stable && !f.hasMetWriter {
+	stable := c.l.resolved.stable
+	if f.PresumesAborts {
+		stable = c.l.resolved.predicted
+	}
+	if b.LastOffset() < stable && !f.hasMetWriter {
 		aborted, err := f.indexed.Aborted(c, b, stable)
+		if aborted && c.l.resolved.isUnmarked(b) {
+			if f.presumed == nil {
+				f.presumed = map[int64]bool{}
+			}
+			f.presumed[b.ProducerID()] = true
+		}
 		if !errors.Is(err, kafka.ErrLocked) {
 			return outcomeOf(!aborted), err
 		}
 		f.hasMetWriter = true
 	}
 	return f.outcomeByMarker(c, b)
+}
+
+// checkPresumed returns an error if the control batch b commits a transaction whose records the reader has passed as aborted.
+func (f *MarkerFilter) checkPresumed(b batch.Batch) error {
+	if !f.presumed[b.ProducerID()] {
+		return nil
+	}
+	marker, err := b.Marker()
+	if err != nil {
+		return nil // a control record of another kind
+	}
+	delete(f.presumed, b.ProducerID())
+	if marker.Commit {
+		return fmt.Errorf("%w, and has committed a transaction of producer %d whose records were skipped because a crash had left it open; "+
+			"read them again", kafka.ErrLocked, b.ProducerID())
+	}
+	return nil
 }
 
 // HeldUpTo returns the offset up to which the log has been searched in vain for the marker that a reader at position waits for.

@@ -1,6 +1,7 @@
 package log
 
 import (
+	"errors"
 	"maps"
 	"math/rand/v2"
 	"strconv"
@@ -204,4 +205,27 @@ func TestMarkerFilterTrustsOnlyStoredCommits(t *testing.T) {
 	mustMark(t, m.l, ending(2, 0, true))
 	kit.Eq(t, "further values", early.readOn(), []string{"continued"})
 	kit.Eq(t, "values beside a writer", late.readOn(), []string{"stored", "continued"})
+}
+
+// With PresumesAborts, a reader passes a transaction that a crash has left open. If a writer commits it after all, the reader is told.
+func TestMarkerFilterPresumesAborts(t *testing.T) {
+	for _, isCommitted := range []bool{false, true} {
+		m := newMarkerLog(memEnv(t))
+		mustAppend(t, m.l, txnBatch(2, 0, 0, kv("b", "open")))
+		mustAppend(t, m.l, txnBatch(1, 0, 0, kv("a", "stored")))
+		outcomes := &firstCommitted{}
+		r := newMarkerReader(m.env, func(o *Options) { o.Outcomes = outcomes })
+		r.filter.PresumesAborts = true
+		kit.Eq(t, "values without a writer", r.readOn(), []string{"stored"})
+
+		outcomes.changed = kafka.ErrLocked
+		mustMark(t, m.l, ending(2, 0, isCommitted))
+		kit.Check(t, r.l.Refresh())
+		c := r.l.NewCursor(2)
+		marker := kit.Must(c.Next(3))(t)
+		_, err := r.filter.Outcome(c, marker)
+		kit.Eq(t, "the reader is told", errors.Is(err, kafka.ErrLocked), isCommitted)
+		kit.Must(r.filter.Outcome(c, marker))(t)
+		c.Close()
+	}
 }

@@ -2,8 +2,10 @@ package log
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/index"
+	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
 // Outcome says how a transaction ends if a read-only log has no marker for it.
@@ -26,9 +28,17 @@ type Outcomes interface {
 
 // resolvedTxns is what a read-only log has found out about its transactions in Open. It is valid until a writer changes the log.
 type resolvedTxns struct {
-	err      error              // why they are unknown; only readers of committed records get it
-	unmarked []index.AbortedTxn // aborted, but without a marker
-	stable   int64              // each transaction that begins below it has a marker, or is committed; 0 with err
+	err       error              // why they are unknown; only readers of committed records get it
+	unmarked  []index.AbortedTxn // aborted, but without a marker
+	stable    int64              // each transaction that begins below it has a marker, or is committed; 0 with err
+	predicted int64              // like stable, but a transaction may also be in unmarked
+}
+
+// isUnmarked reports whether a batch belongs to one of the aborted transactions that have no marker.
+func (r *resolvedTxns) isUnmarked(b batch.Batch) bool {
+	return slices.ContainsFunc(r.unmarked, func(t index.AbortedTxn) bool {
+		return t.ProducerID == b.ProducerID() && t.FirstOffset <= b.BaseOffset()
+	})
 }
 
 // resolveTxns loads the transactions as recovery would, and ends the open ones in memory.
@@ -69,6 +79,7 @@ func (l *Log) resolveTxns() error {
 		}
 	}
 	l.firstUnstable.Store(l.mu.open.firstOffset())
+	l.resolved.predicted = l.LastStableOffset()
 	if !l.hasMarkers.Load() {
 		return nil
 	}

@@ -65,7 +65,7 @@ func Open(o Options) (*Log, error) {
 		if o.Outcomes != nil {
 			if l.resolved.err = l.resolveTxns(); l.resolved.err != nil {
 				l.firstUnstable.Store(noneOpen) // readers must reach the error
-				l.resolved.stable = 0
+				l.resolved.stable, l.resolved.predicted = 0, 0
 				l.hasMarkers.Store(true)
 			}
 		}

@@ -123,7 +123,7 @@ type Txn interface {
 // Consumer reads records, in order within each partition.
 //
 // Automatic commits cover the records that are finished. A record from Records or Batches is finished when its loop body has
-// ended. A record from Poll is finished at the next poll, or when the consumer or the engine closes.
+// ended. A record from Poll is finished when the next poll begins, even one whose context has ended.
 //
 // A rebalance takes a partition from a member at once if the member is waiting for records, or is running a loop body for records
 // of other partitions. Otherwise the rebalance waits for the end of the loop body, or for the next Poll. So if records take long
@@ -204,16 +204,14 @@ type Consumer interface {
 	Resume(tps ...TopicPartition)
 	// Paused returns the paused partitions, sorted by topic and number.
 	Paused() []TopicPartition
-	// Close commits the records that polls have returned, unless ManualCommit is set, and leaves the group. It is
-	// idempotent. A running poll returns ErrClosed.
+	// Close commits the finished records, unless ManualCommit is set, and leaves the group. It is idempotent. A running poll returns
+	// ErrClosed.
 	//
-	// Close assumes that the records of the last poll have been processed, so call it only when they have. If a loop over Records
-	// ends by break, return or a panic, its last record counts as unfinished: Close does not commit it, but Commit does. If ctx
-	// has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
+	// The records of the last Poll are not finished, so they are delivered again, and Close logs a warning. If you have handled them,
+	// call Commit first. The same holds for Unsubscribe, Assign and Client.Close. Nor does Close commit the last record of a loop over
+	// Records or Batches that has ended by break, return or a panic.
 	//
-	// If Close is deferred, and runs because its goroutine panics or calls runtime.Goexit, it does not commit the last
-	// poll. The same is true of Unsubscribe and Client.Close. They cannot detect a panic that was recovered before they
-	// ran.
+	// If ctx has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
 	Close(ctx context.Context) error
 }
 

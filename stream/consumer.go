@@ -41,9 +41,10 @@ type consumer struct {
 	// forProcess is set for the consumer of Process, whose transactions commit the progress. The consumer itself then commits
 	// only position changes that pass no input record, such as a reset.
 	forProcess bool
-	// readsMarkers is set for a processor's reader of committed records on a read-only engine. It judges transactions with a
-	// log.MarkerFilter, and so works beside a writer. It has no last stable offset: SeekToEnd and Lag go by the log end.
+	// readsMarkers is set for a reader of committed records on a read-only engine. It judges transactions with a log.MarkerFilter,
+	// and so works beside a writer. It has no last stable offset there: SeekToEnd and Lag go by the log end.
 	readsMarkers bool
+	forProcessor bool // see client.ProcessorReader
 
 	polling        chans.Mutex   // held to poll or to replace the assignment
 	autoCommitting chan struct{} // semaphore: held by the running automatic commit
@@ -73,7 +74,7 @@ type consumer struct {
 	commitDue           atomic.Bool // CommitInterval has passed, and records have been delivered
 	closedByPanic       atomic.Bool // a Close of the consumer or the engine runs because of a panic
 	resetUncommitted    atomic.Bool // the reset policy has set a position that is not committed yet
-	hasUnstarted        atomic.Bool // a partition with an assignedEnd may have no position yet
+	hasUnstarted        atomic.Bool // initStartPositions may have work to do
 
 	mu struct {
 		sync.Mutex
@@ -92,6 +93,8 @@ type consumer struct {
 		lastCommit     time.Time
 		commitArmed    bool // commitTimer is scheduled
 		crashed        bool // see abandonLastPoll
+		hasPolled      bool // the unfinished records are from Poll, and not from a loop
+		oldStarts      client.OldStarts
 		subscribedEnds subscribedEnds
 		oldestCommits  map[meta.TopicID]int64 // see oldestCommit; nil: not read since the assignment has changed
 		releaseOffsets func()                 // see holdOffsets
@@ -123,13 +126,10 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	if err := e.b.QueueAdmin.CheckNotQueue(c.Group); err != nil {
 		return nil, err
 	}
-	readsMarkers := e.o.ReadOnly && c.Isolation == ReadCommitted && client.ProcessorReaderOf(ctx).Name != ""
-	if err := e.b.Transactions.CheckReadCommitted(); err != nil && c.Isolation == ReadCommitted && !readsMarkers {
-		return nil, err
-	}
 	c.setDefaults()
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
-	co := &consumer{e: e, c: c, forProcess: forProcess, readsMarkers: readsMarkers, waiter: broker.NewWaiter(),
+	co := &consumer{e: e, c: c, forProcess: forProcess, waiter: broker.NewWaiter(),
+		readsMarkers: e.o.ReadOnly && c.Isolation == ReadCommitted, forProcessor: client.ProcessorReaderOf(ctx).Name != "",
 		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
 	co.waitTimer.Init(co.waiter.Wake)
@@ -275,6 +275,7 @@ func (c *consumer) close(ctx context.Context) error {
 	}
 	_ = c.notifyLost(ctx)
 	c.notifyGivingUpAll()
+	c.warnOfLastPoll(nil)
 	return err
 }
 
@@ -305,7 +306,7 @@ func (c *consumer) freeAfterPoll() {
 	c.closeUnassigned()
 }
 
-// abandonLastPoll marks the records of the last poll as unfinished, so that no automatic commit covers them. It is called when a
+// abandonLastPoll logs the unfinished records, and has the listener told that their partitions are lost. It is called when a
 // panicking goroutine closes or unsubscribes the consumer.
 func (c *consumer) abandonLastPoll() {
 	c.mu.Lock()
@@ -313,14 +314,32 @@ func (c *consumer) abandonLastPoll() {
 	c.mu.crashed = true
 	abandoned := client.Spans{}
 	for _, pc := range c.mu.partitions {
-		if pc.processing < 0 {
-			pc.processing = pc.lastPolled
-		}
 		if pc.processing >= 0 {
 			abandoned[pc.tp] = client.Span{First: pc.processing, Last: max(pc.processing, pc.position-1)}
 		}
 	}
 	client.LogAbandoned(c.e.o.Logger, c.c.Group, abandoned)
+}
+
+// warnOfLastPoll logs the records of the last Poll that stay uncommitted because the consumer gives up their partitions, which are
+// all but kept.
+func (c *consumer) warnOfLastPoll(kept []*broker.Partition) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.autoCommitEnabled() || !c.mu.hasPolled || c.mu.crashed {
+		return
+	}
+	left := client.Spans{}
+	for _, pc := range c.mu.partitions {
+		if pc.processing < 0 || slices.Contains(kept, pc.p) {
+			continue
+		}
+		// A transaction may have committed them, so the store is asked. If it cannot answer, the commit has failed and says so.
+		if committed, _, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p); err == nil {
+			left[pc.tp] = client.Span{First: max(pc.processing, committed.Offset), Last: min(pc.lastRead, pc.position-1)}
+		}
+	}
+	client.LogUncommitted(c.e.o.Logger, c.c.Group, left)
 }
 
 // stopPolling waits for the running poll to deliver its records and blocks further polls. In a callback of that poll it

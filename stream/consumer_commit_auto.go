@@ -69,15 +69,15 @@ func (c *consumer) commitBetweenRecords(ctx context.Context) {
 	}
 }
 
-// commitResetPositions commits the positions that ResetLatest gives all new partitions, before any record is delivered, and even if
-// nothing was read. Otherwise, if this member failed, the next owner would start at a later log end and skip the records in between.
+// commitResetPositions commits the positions that the reset policy gives all new partitions, before any record is delivered, and even if
+// nothing was read. Otherwise, if this member failed, the next owner could start later and skip the records in between.
 func (c *consumer) commitResetPositions(ctx context.Context) {
 	if !c.commitsResets() {
 		return
 	}
 	if c.hasUnstarted.Load() {
 		c.hasUnstarted.Store(false)
-		c.initLatestPositions()
+		c.initStartPositions()
 	}
 	if !c.resetUncommitted.Load() {
 		return

@@ -16,6 +16,21 @@ import (
 type Reset int8
 
 const (
+	// ResetDefault starts a group at the oldest record, and logs a warning if that is over an hour old. A consumer without a group
+	// starts as with ResetLatest. If the record at the position has been removed, the consumer continues at the oldest remaining
+	// record. A position past the log end goes to the end.
+	ResetDefault Reset = iota
+	// ResetEarliest starts at the log start, also without a group. Any position out of range goes to the log start.
+	ResetEarliest
+	// ResetNone makes the poll return an error: ErrNoOffset if there is no committed offset, and ErrOffsetOutOfRange if the log
+	// does not have the position.
+	//
+	// There is one exception on an engine: a partition that is created after the consumer has subscribed is read from its first
+	// record. A cluster returns ErrNoOffset for such a partition too.
+	ResetNone
+	// ResetNearest starts as ResetLatest does. If the record at the position has been removed, the consumer continues at the
+	// oldest remaining record. Kafka has no such policy.
+	ResetNearest
 	// ResetLatest starts at the log end as it was when NewConsumer, Subscribe or Assign was called. There are two exceptions:
 	//
 	//   - If a member gets a partition more than MaxPollInterval after it joined, it starts at the end that the log has then.
@@ -30,32 +45,22 @@ const (
 	//
 	// If the record at the position has been removed, the consumer jumps to the log end, past the records that are left. See
 	// Events.RecordsSkipped.
-	ResetLatest Reset = iota
-	// ResetEarliest starts at the log start.
-	ResetEarliest
-	// ResetNone makes the poll return an error: ErrNoOffset if there is no committed offset, and ErrOffsetOutOfRange if the log
-	// does not have the position.
-	//
-	// There is one exception on an engine: a partition that is created after the consumer has subscribed is read from its first
-	// record. A cluster returns ErrNoOffset for such a partition too.
-	ResetNone
-	// ResetNearest starts as ResetLatest does. If the record at the position has been removed, the consumer continues at the
-	// oldest remaining record. Kafka has no such policy.
-	ResetNearest
+	ResetLatest
 )
 
-// startsAtEnd reports whether a partition without a committed offset is read from its end.
+// startsAtEnd reports whether a partition without a committed offset is read from its end. setDefaults has run, so ResetDefault is
+// that of a group.
 func (r Reset) startsAtEnd() bool { return r == ResetLatest || r == ResetNearest }
 
 // Isolation selects which records a consumer sees (isolation.level).
 type Isolation int8
 
+// The number 1 is not a level, so that a number that was meant as Kafka's read_committed is refused, and never shows aborted records.
 const (
-	// ReadUncommitted shows every published record.
-	ReadUncommitted Isolation = iota
-	// ReadCommitted hides records of aborted transactions and stops at the first open transaction (the last stable
-	// offset). A read-only engine supports it only while no other engine has the directory open.
-	ReadCommitted
+	// ReadCommitted hides records of aborted transactions and stops at the first open transaction (the last stable offset).
+	ReadCommitted Isolation = 0
+	// ReadUncommitted also shows the records of open and aborted transactions.
+	ReadUncommitted Isolation = 2
 )
 
 // Visibility selects when a consumer sees a record.
@@ -83,9 +88,10 @@ type ConsumerConfig struct {
 	// Topics is the initial subscription. A consumer with a Group and no Listener joins the group immediately and must
 	// then poll.
 	Topics []string
-	// Reset selects where to start without a committed offset. The default is ResetLatest.
+	// Reset selects where to start without a committed offset. By default a group starts at the oldest record, and a
+	// consumer without a group at the end.
 	Reset Reset
-	// Isolation selects which records are visible. The default is ReadUncommitted.
+	// Isolation selects which records are visible. The default is ReadCommitted.
 	Isolation Isolation
 	// Visibility selects when a record becomes visible. The default is HighWatermark.
 	Visibility Visibility
@@ -100,8 +106,7 @@ type ConsumerConfig struct {
 	// crash the process. It cannot be combined with Borrow.
 	Reuse bool
 	// ManualCommit turns automatic commits off (enable.auto.commit=false). The position at which the group starts is then not
-	// committed either. So with ResetLatest, a restart skips the records that arrived meanwhile in each partition without a
-	// commit, and logs a warning.
+	// committed either, so in a partition without a commit, each run starts where Reset says.
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). They happen when a poll begins,
 	// while it waits, and between two records of Records. The default is 5 s.
@@ -140,6 +145,9 @@ type ConsumerConfig struct {
 }
 
 func (c *ConsumerConfig) setDefaults() {
+	if c.Reset == ResetDefault && c.Group == "" {
+		c.Reset = ResetNearest
+	}
 	c.CommitInterval = cmp.Or(c.CommitInterval, client.DefaultCommitInterval)
 	c.MaxWait = cmp.Or(c.MaxWait, client.DefaultMaxWait)
 	c.MaxBytes = cmp.Or(c.MaxBytes, client.DefaultMaxBytes)
@@ -165,7 +173,7 @@ func (c *ConsumerConfig) Validate() error {
 		}
 		names[a.Name()] = true
 	}
-	if c.Reset < ResetLatest || c.Reset > ResetNearest {
+	if c.Reset < ResetDefault || c.Reset > ResetLatest {
 		errs = append(errs, fmt.Errorf("%w: Reset is %d", kafka.ErrInvalidConfig, c.Reset))
 	}
 	if c.Isolation != ReadUncommitted && c.Isolation != ReadCommitted {

@@ -268,7 +268,7 @@ func (c *consumer) toRevoke(want map[TopicPartition]*broker.Partition, gains boo
 // revoke commits the positions, calls the listener and removes tps from the assignment. If ctx ends before the commit,
 // nothing changes and the next poll retries.
 func (c *consumer) revoke(ctx context.Context, tps []TopicPartition) error {
-	c.initLatestPositions()
+	c.initStartPositions()
 	if err := c.commitBeforeRevoke(ctx); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -24,10 +24,11 @@ type partitionConsumer struct {
 	nextEpoch int32
 	// committed caches the group's committed offset; -1: none, unknownOffset: not looked up yet.
 	committed      int64
-	processing     int64 // first offset whose loop body has not finished, where automatic commits stop; -1: none
+	processing     int64 // first offset that the application has not finished, where automatic commits stop; -1: none
 	resetTo        int64 // see noteReset; -1 once that is committed
 	covered        int64 // for Process: the position that it was given, or the end of its last input
-	lastPolled     int64 // position before the records that the last Poll returned; -1: it returned none
+	lastRead       int64 // offset of the last record that was fetched
+	isAtOldest     bool  // ResetDefault has started the group here, and no record has been fetched since
 	fromStart      bool  // created after the subscription: start at the first record
 	isFirstReading bool  // read from the start with manual commits, and not yet to the end; see noteCaughtUp
 	pinned         bool  // the application has read or set the position since the last poll; revokeIdle leaves it
@@ -65,7 +66,7 @@ const unknownOffset = -2
 func newPartitionConsumer(p *broker.Partition) *partitionConsumer {
 	return &partitionConsumer{
 		p: p, tp: p.TopicPartition(), position: -1, epoch: -1, processing: -1, next: -1, nextEpoch: -1,
-		committed: unknownOffset, lastPolled: -1, resetTo: -1, covered: -1,
+		committed: unknownOffset, resetTo: -1, covered: -1,
 	}
 }
 
@@ -80,16 +81,16 @@ func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 // seek sets a position chosen by the application and clears any failure.
 func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
-	pc.failure, pc.pinned = nil, true
+	pc.failure, pc.pinned, pc.isAtOldest = nil, true, false
 	pc.resetTo = min(pc.resetTo, offset)
 	pc.seeks++
 	pc.sought = true
 	pc.handle = nil // the position is not tied to a log handle until the next read
 }
 
-// advancePosition marks all fetched records as delivered.
+// advancePosition marks all fetched records as delivered. They are unfinished until the next poll.
 func (pc *partitionConsumer) advancePosition() {
-	pc.lastPolled = pc.position
+	pc.processing = pc.position
 	pc.position, pc.epoch = pc.next, pc.nextEpoch
 }
 
@@ -199,7 +200,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 			}
 		}()
 	}
-	unread := c.visibleEndOf(pc.handle) - pc.next
+	unread := c.readLimit(pc.handle) - pc.next
 	if unread == 0 && pc.batch == nil {
 		return 0, nil
 	}
@@ -287,14 +288,14 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	pc.checkAlways = false
 	pc.aborts = log.AbortFilter{}
 	if c.readsMarkers {
-		pc.markers = new(log.MarkerFilter)
+		pc.markers = &log.MarkerFilter{PresumesAborts: !c.forProcessor}
 	}
 	return nil
 }
 
 // nextBatch loads the next visible batch that holds records, if there is one. The poll takes up to wanted records.
 func (c *consumer) nextBatch(pc *partitionConsumer, wanted int) error {
-	limit := c.visibleEndOf(pc.handle)
+	limit := c.readLimit(pc.handle)
 	for pc.next != limit {
 		if pc.cur == nil {
 			if pc.cur, pc.spare = pc.spare, nil; pc.cur == nil {
@@ -361,11 +362,26 @@ func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	case Published:
 		_, end, _ = handle.Bounds()
 	}
-	if c.c.Isolation == ReadCommitted && !c.readsMarkers {
-		end = min(end, handle.LastStableOffset())
+	if c.c.Isolation == ReadCommitted {
+		if stable := handle.LastStableOffset(); stable < end && !c.isBesideWriter() {
+			end = stable
+		}
 	}
 	return end
 }
+
+// readLimit returns the offset at which a poll stops reading. A consumer that readsMarkers finds the open transactions itself.
+func (c *consumer) readLimit(handle *broker.LogHandle) int64 {
+	if c.readsMarkers {
+		_, end, _ := handle.Bounds()
+		return end
+	}
+	return c.visibleEndOf(handle)
+}
+
+// isBesideWriter reports whether the consumer readsMarkers, and another engine has or has had the directory open. What the
+// read-only engine knows of transactions is then out of date.
+func (c *consumer) isBesideWriter() bool { return c.readsMarkers && c.e.b.CheckUnchanged() != nil }
 
 // bytesAvailable returns the bytes of log from pc.next on, or 0 if no record there is visible.
 func (c *consumer) bytesAvailable(pc *partitionConsumer) (int64, error) {

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,6 +129,7 @@ func (c *consumer) advancePositions(rs []Record) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.armCommitTimer()
+	c.mu.hasPolled = true
 	at := 0
 	for _, r := range c.runs {
 		if r.n > 0 && c.isCurrentRun(r) {
@@ -153,16 +155,13 @@ func (c *consumer) loopWait() time.Duration {
 
 // poll fills dst, waiting up to wait, as PollInto promises. c.polling is held.
 func (c *consumer) poll(ctx context.Context, dst *pollBuffer, wait time.Duration) (int, error) {
-	if err := ctx.Err(); err != nil {
-		return 0, err
-	}
 	if err := c.lockToPoll(); err != nil {
-		return 0, err
+		return 0, cmp.Or(ctx.Err(), err)
 	}
 	for _, pc := range c.mu.partitions {
 		pc.pinned = false
-		pc.processing, pc.lastPolled = -1, -1 // polling again means that the previous records are processed
-		if pc.next != pc.position {           // an enclosing loop fetched ahead: read again what it has not yielded
+		pc.processing = -1          // polling again means that the previous records are processed, even if ctx has ended
+		if pc.next != pc.position { // an enclosing loop fetched ahead: read again what it has not yielded
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
 		}
@@ -170,11 +169,14 @@ func (c *consumer) poll(ctx context.Context, dst *pollBuffer, wait time.Duration
 		pc.closeAtFileLimit()
 	}
 	c.closeUnassigned()
-	c.mu.inBody, c.mu.crashed = false, false
+	c.mu.inBody, c.mu.crashed, c.mu.hasPolled = false, false, false
 	if c.c.Reuse {
 		c.reuseArena()
 	}
 	c.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
 	c.room = c.c.MaxBytes
 	if err := c.maybeAutoCommit(ctx); err != nil {
 		return 0, err
@@ -257,6 +259,9 @@ func (c *consumer) readPartitions(dst *pollBuffer) (int, error) {
 		}
 		m, err := c.readOrReset(partitions[k], dst, &c.room, n == 0)
 		dst.records = dst.records[:len(dst.records)+m]
+		if m > 0 {
+			c.noteFetched(partitions[k], dst.records[len(dst.records)-m:])
+		}
 		n += m
 		c.runs = append(c.runs, fetchedRun{partitions[k], partitions[k].seeks, m})
 		if isTransient(err) && m == 0 {
@@ -287,6 +292,15 @@ func (c *consumer) readPartitions(dst *pollBuffer) (int, error) {
 		return 0, transientErr
 	}
 	return n, nil
+}
+
+// noteFetched looks at the records that a poll has read from a partition, before an interceptor can change them; c.mu is held.
+func (c *consumer) noteFetched(pc *partitionConsumer, rs []Record) {
+	pc.lastRead = rs[len(rs)-1].Offset
+	if pc.isAtOldest {
+		pc.isAtOldest = false
+		c.mu.oldStarts.Check(c.e.o.Logger, c.c.Group, pc.tp, rs[0].Timestamp, time.UnixMilli(c.e.b.NowMillis()))
+	}
 }
 
 // waitForRecords waits up to wait for records. It reads once more between registering with the partitions and blocking,

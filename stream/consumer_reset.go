@@ -86,6 +86,9 @@ func (c *consumer) markSubscribedEnds(earlier []string) {
 // markAssignedEnd records the end of a newly assigned partition; c.mu is held. If the log cannot be opened, a poll
 // reports that, and ResetLatest counts from the first poll that can read it.
 func (c *consumer) markAssignedEnd(pc *partitionConsumer) {
+	if c.c.Reset == ResetDefault {
+		c.hasUnstarted.Store(true)
+	}
 	if !c.c.Reset.startsAtEnd() {
 		return
 	}
@@ -137,6 +140,9 @@ func (c *consumer) startAtAssignedEnd(pc *partitionConsumer) error {
 
 // startWithoutOffset sets the first position in a partition for which the group has committed nothing; c.mu is held.
 func (c *consumer) startWithoutOffset(pc *partitionConsumer) error {
+	if c.c.Reset == ResetDefault {
+		return c.startAtOldest(pc)
+	}
 	if !pc.fromStart && !c.c.Reset.startsAtEnd() {
 		return c.resetPosition(pc, kafka.ErrNoOffset)
 	}
@@ -169,6 +175,19 @@ func (c *consumer) startWithoutOffset(pc *partitionConsumer) error {
 			MayHaveRun: hasCommitted || !c.commitsResets(), IsInDoubt: age == broker.AgeUnknown,
 		}, c.e.o.Logger)
 	}
+	return nil
+}
+
+// startAtOldest sets a group's first position by ResetDefault; c.mu is held. The position is committed soon, because only an offset
+// keeps DeleteFinished from the records of a group that is down, and shows what retention has removed meanwhile.
+func (c *consumer) startAtOldest(pc *partitionConsumer) error {
+	start, _, _, err := pc.p.Bounds()
+	if err != nil {
+		return err
+	}
+	pc.moveTo(start, -1)
+	pc.isAtOldest = true
+	c.noteReset(pc)
 	return nil
 }
 
@@ -232,13 +251,13 @@ func (c *consumer) oldestCommit(t *broker.Topic) (at int64, ok bool, _ error) {
 func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 	var offset int64
 	var err error
-	switch {
-	case c.c.Reset == ResetEarliest:
-		offset, _, _, err = pc.p.Bounds()
-	case c.c.Reset.startsAtEnd():
-		offset, err = c.visibleEnd(pc.p)
-	default:
+	switch c.c.Reset {
+	case ResetNone:
 		return fmt.Errorf("%s: %w", pc.tp, cause)
+	case ResetEarliest:
+		offset, _, _, err = pc.p.Bounds()
+	default:
+		offset, err = c.visibleEnd(pc.p)
 	}
 	if err == nil {
 		pc.moveTo(offset, -1)
@@ -257,13 +276,13 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 	if err != nil {
 		return err
 	}
-	wantsOldest := c.c.Reset == ResetEarliest || c.c.Reset == ResetNearest
+	wantsOldest := c.c.Reset != ResetLatest && c.c.Reset != ResetNone
 	if skipsNoRecords || (from < start && wantsOldest) {
 		pc.moveTo(start, -1)
 	} else if err := c.resetPosition(pc, cause); err != nil {
 		return err
 	}
-	if c.c.Reset.startsAtEnd() {
+	if c.c.Reset != ResetEarliest && c.c.Reset != ResetNone {
 		c.noteReset(pc)
 	}
 	if !skipsNoRecords {
@@ -296,13 +315,13 @@ func (c *consumer) reportSkip(pc *partitionConsumer, from, logStart int64) {
 	c.e.notices.ReportSkip(skip, c.e.o.Logger, c.e.o.Events.RecordsSkipped)
 }
 
-// initLatestPositions gives a position to the partitions that no poll has read yet. The commit before a revocation
-// then passes it on, and the next owner does not start at a later end.
-func (c *consumer) initLatestPositions() {
+// initStartPositions gives a position to the partitions that no poll has read yet, if the reset policy has its start committed. One
+// commit then covers them all, and after a revocation the next owner does not start at a later end.
+func (c *consumer) initStartPositions() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, pc := range c.mu.partitions {
-		if pc.assignedEnd.handle != nil {
+		if pc.assignedEnd.handle != nil || c.c.Reset == ResetDefault {
 			_ = c.initPosition(pc) // the next poll that reads the partition gets the error
 		}
 	}

@@ -68,7 +68,7 @@ func (c *consumer) revokeIdleOnce() {
 	if len(tps) == 0 {
 		return
 	}
-	c.initLatestPositions()
+	c.initStartPositions()
 	if c.autoCommit(context.Background()) != nil {
 		return
 	}

@@ -122,6 +122,10 @@ func (c *consumer) Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPar
 	if err != nil {
 		return nil, err
 	}
+	isolation := c.c.Isolation
+	if c.isBesideWriter() {
+		isolation = ReadUncommitted
+	}
 	out := make(map[TopicPartition]Lag, len(ts))
 	for i, pc := range ts {
 		if err := ctx.Err(); err != nil {
@@ -131,7 +135,7 @@ func (c *consumer) Lag(ctx context.Context, tps ...TopicPartition) (map[TopicPar
 		if err != nil {
 			return nil, err
 		}
-		if out[pc.tp], err = c.e.lag(pc.p, at[i], end, c.c.Isolation); err != nil {
+		if out[pc.tp], err = c.e.lag(pc.p, at[i], end, isolation); err != nil {
 			return nil, err
 		}
 	}

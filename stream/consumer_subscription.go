@@ -209,6 +209,7 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 		return err
 	}
 	c.notifyGivingUpAll()
+	c.warnOfLastPoll(ps)
 	if err := c.lockIfOpen(); err != nil {
 		return err
 	}

@@ -6,14 +6,13 @@
 //		"context"
 //		"fmt"
 //		"log"
-//		"log/slog"
 //
 //		"github.com/runnelmq/runnel/stream"
 //	)
 //
 //	func main() {
 //		ctx := context.Background()
-//		eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()}) // a directory, and no server
+//		eng, err := stream.Open("data", nil) // a directory, and no server
 //		check(err)
 //		defer eng.Close()
 //		_, err = eng.Admin().EnsureTopic(ctx, "orders", stream.TopicConfig{})
@@ -24,7 +23,7 @@
 //		_, err = producer.ProduceSync(ctx, &stream.Record{Topic: "orders", Value: []byte("2 apples")})
 //		check(err) // the record now survives a power cut
 //
-//		billing := stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest}
+//		billing := stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}}
 //		consumer, err := eng.NewConsumer(ctx, billing)
 //		check(err)
 //		records, err := consumer.Poll(ctx, 100)
@@ -127,10 +126,10 @@
 // # Transactions
 //
 // A producer with a TransactionalID produces in transactions, from Begin to Commit or Abort. A transaction can include
-// records in any number of partitions, and a group's offsets. Consumers with Isolation ReadCommitted see all of it or
+// records in any number of partitions, and a group's offsets. Consumers see all of it or
 // none. Process runs a consume-transform-produce loop in which each record takes effect exactly once, despite errors,
 // rebalances and crashes. NeedsAbort, IsRetriable and IsFatal tell whether to abort, retry or give up after an error.
-// An open transaction blocks ReadCommitted consumers for at most TransactionTimeout; Admin.AbortTransaction ends it
+// An open transaction blocks consumers for at most TransactionTimeout; Admin.AbortTransaction ends it
 // sooner.
 //
 // # Retention and damage

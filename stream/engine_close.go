@@ -34,8 +34,7 @@ type closer interface {
 //     that the next start can upload the changes. That is the case if there is neither Remote.Sync nor a standby, and Open did
 //     not restore the directory.
 //
-// Closing a consumer commits the records of its last poll, processed or not, unless ManualCommit is set. A deferred
-// Close that runs because its goroutine panics does not commit them; see Consumer.Close.
+// Closing a consumer commits its finished records, which those of its last Poll are not; see Consumer.Close.
 //
 // Close is idempotent, and may be called from a callback. It waits for calls that are running, but gives up on a callback a few
 // seconds after the step's timeout. The error says what was not finished. If step 4 was not finished, the next Open has to

@@ -234,7 +234,8 @@ func readUpTo(ctx context.Context, c Client, ends Offsets, visit func(*Record)) 
 	if len(ends) == 0 {
 		return nil
 	}
-	consumer, err := c.NewConsumer(ctx, ConsumerConfig{Reset: ResetEarliest, Reuse: true, MaxWait: readUpToWait})
+	// The values of aborted and open transactions are on the disk too.
+	consumer, err := c.NewConsumer(ctx, ConsumerConfig{Reset: ResetEarliest, Isolation: ReadUncommitted, Reuse: true, MaxWait: readUpToWait})
 	if err != nil {
 		return err
 	}

@@ -15,9 +15,7 @@ import (
 
 // consumeOrders calls handle for each order, until ctx ends or handle fails.
 func consumeOrders(ctx context.Context, eng *stream.Engine, handle func(stream.Record) error) error {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest,
-	})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}})
 	if err != nil {
 		return err
 	}
@@ -73,9 +71,7 @@ func ExampleConsumer_batches() {
 		return nil
 	}
 
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: "search", Topics: []string{"orders"}, Reset: stream.ResetEarliest, ManualCommit: true,
-	})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "search", Topics: []string{"orders"}, ManualCommit: true})
 	check(err)
 	defer c.Close(context.WithoutCancel(ctx))
 
@@ -227,7 +223,7 @@ func ExampleRebalanceListener() {
 
 	counts := partitionCounts{}
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest, Listener: counts,
+		Group: "billing", Topics: []string{"orders"}, Listener: counts,
 	})
 	check(err)
 	records, err := c.Poll(ctx, 100)

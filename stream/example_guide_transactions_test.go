@@ -72,7 +72,7 @@ func ExampleEngine_Process_skip() {
 
 	config := stream.ProcessConfig{
 		Producer: stream.ProducerConfig{TransactionalID: "biller-1"},
-		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}},
 	}
 	billOrders := func(ctx context.Context, tx stream.Txn, records []stream.Record) error {
 		for _, r := range records {
@@ -113,7 +113,7 @@ func ExampleEngine_Process_deadLetter() {
 	produce(eng, "2", "many", "0", "4")
 	config := stream.ProcessConfig{
 		Producer: stream.ProducerConfig{TransactionalID: "biller-1"},
-		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}},
 		OnTxnEnd: func(stream.TxnOutcome) { stop() }, // a service would keep running
 	}
 
@@ -192,7 +192,7 @@ func testOutage(t *testing.T, errOutage error) {
 		}
 		config := stream.ProcessConfig{
 			Producer: stream.ProducerConfig{TransactionalID: "biller"},
-			Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+			Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}},
 		}
 		process := func(ctx context.Context, store func(context.Context, []stream.Record) error) error {
 			return eng.Process(ctx, config, func(ctx context.Context, tx stream.Txn, records []stream.Record) error {

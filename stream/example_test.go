@@ -478,7 +478,10 @@ func ExampleConsumer_group() {
 	poll("ann", ann)
 	poll("bob", bob)
 
-	if err := bob.Close(ctx); err != nil { // commits what bob has read, and leaves
+	if err := bob.Commit(ctx); err != nil { // the records of bob's last poll are done
+		log.Fatal(err)
+	}
+	if err := bob.Close(ctx); err != nil {
 		log.Fatal(err)
 	}
 	for len(ann.Assignment()) < 2 {

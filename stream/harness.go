@@ -130,7 +130,7 @@ func (h harness) Topics(group string) (topics []string) {
 
 func (h harness) ResetsToStart(group string) bool {
 	consumers := h.e.consumers(group)
-	return len(consumers) > 0 && !slices.ContainsFunc(consumers, func(c *consumer) bool { return c.c.Reset != ResetEarliest })
+	return len(consumers) > 0 && !slices.ContainsFunc(consumers, func(c *consumer) bool { return c.c.Reset.startsAtEnd() })
 }
 
 func (h harness) ResumeDamaged(tp TopicPartition) { h.e.resumeDamaged(tp) }

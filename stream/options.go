@@ -22,9 +22,9 @@ type Options struct {
 	// Deprecated: Leave it nil. For an engine without a disk, use OpenMemory or package streamtest.
 	FS vfs.FS
 	// Logger receives state transitions, warnings such as of records that a consumer has skipped, and a queue's dead records and
-	// panics. If it is nil, nothing is logged, so set it in every program, for example to slog.Default(). Its handler is
-	// called in the same way as the functions of Events, so a handler that blocks or calls the engine delays the engine by a
-	// second.
+	// panics. If it is nil, warnings and errors go to slog.Default, each message at most ten times a minute, and a healthy program logs
+	// nothing. Its handler is called in the same way as the functions of Events, so a handler that blocks or calls the engine delays
+	// the engine by a second.
 	Logger *slog.Logger
 	// Events are called when something happened that an operator should know.
 	Events Events
@@ -37,9 +37,11 @@ type Options struct {
 	// last use at the latest, unless a consumer with Borrow may still refer to it.
 	//
 	// If another engine already has the directory open, topics show their default settings and only the partitions that have
-	// records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. NewConsumer with
-	// ReadCommitted also returns ErrLocked. If another engine opens the directory later, such a consumer gets ErrLocked from a
-	// poll. A processor with state.Config.ReadOnly works in both cases.
+	// records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. A consumer finds out by
+	// itself which transactions have committed, but its SeekToEnd and Lag count all records there.
+	//
+	// A consumer skips a transaction that a crash has left open, as the next writer would abort it. If a Kafka client commits that
+	// transaction after all, a poll returns a PartitionError with ErrLocked.
 	ReadOnly bool
 	// AutoCreate is the configuration for creating missing topics on produce, subscribe or assign
 	// (auto.create.topics.enable). If it is nil, a subscription waits for the topic and the other calls return

@@ -43,7 +43,7 @@ import (
 // permanent error within that time, Process returns it. So to wait out an outage, return its errors as retriable ones, as in
 // fmt.Errorf("%w: %v", ErrTimeout, err). Returning ctx.Err() alone does not cover a connect that fails after two minutes.
 //
-// With ResetLatest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
+// Unless Reset is ResetEarliest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
 // it also commits past the markers and aborted records after its last input, so that their removal causes no reset.
 //
 // For totals and other state, use package state. If you keep state yourself, change it only when a transaction commits: see

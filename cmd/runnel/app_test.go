@@ -72,7 +72,7 @@ func TestReadersLeaveNoTrace(t *testing.T) {
 	next()
 	e := kit.Must(stream.Open(f.dir, nil))(t)
 	defer e.Close()
-	openTxn(t, e, "new")
+	kit.Check(t, openTxn(t, e, "new").Commit(t.Context()))
 	kit.Eq(t, "the program's record", next(), "new")
 }
 
@@ -119,7 +119,7 @@ func TestProgress(t *testing.T) {
 // --raw does not send control sequences to a terminal.
 func TestRawOnTerminal(t *testing.T) {
 	f := newFixture(t, socket, fillOrders)
-	openTxn(t, f.engine, "\x1b[2J")
+	kit.Check(t, openTxn(t, f.engine, "\x1b[2J").Commit(t.Context()))
 	for terminal, want := range map[bool]string{false: "\x1b[2J", true: `$'\x1b[2J'`} {
 		var out strings.Builder
 		a := newApp(t.Context(), nil, &out, &out)

@@ -26,7 +26,7 @@ func consumeCommand(a *app) *cobra.Command {
 	r := &consoleConsumer{a: a}
 	c := dirCommand("consume", `Print a topic's records
 
-It prints the records that exist now, one partition after the other. --follow alone prints only new ones.
+It prints the committed records that exist now, one partition after the other. --follow alone prints only new ones.
 It joins no group and commits nothing. It skips damaged records, and then exits with status 1.
 
 Each line is a value. \N is null, and text that is empty or unsafe is quoted as in a shell: $'a\nb'.
@@ -39,7 +39,7 @@ runnel consume ./data --topic orders --partition 2 --offset 1500 --max-messages 
 	f := c.Flags()
 	topicFlag(c, &r.req.Topic)
 	numberFlag(c, &r.req.Partition, "partition", 0, "only the partition with this `number`")
-	isolationFlag(c, &r.req.Committed, "to hide aborted and open transactions")
+	isolationFlag(c, &r.req.Committed, "print")
 
 	f.BoolVar(&r.fromBeginning, "from-beginning", false, "start at the log start, also with --follow")
 	f.Func("offset", "start at this `offset`, or at earliest or latest", r.setOffset)
@@ -93,7 +93,7 @@ func (r *consoleConsumer) run(dir string) error {
 	if r.timeoutMillis != nil {
 		req.Idle = time.Duration(*r.timeoutMillis) * time.Millisecond
 	}
-	if req.Committed || req.Group != "" {
+	if req.Group != "" {
 		op.Access = ops.ReadAll
 	}
 	r.format.raw = r.format.raw && !r.a.out.terminal

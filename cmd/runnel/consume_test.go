@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // Every start and end selects the same records on a closed directory and through the socket.
@@ -45,13 +46,23 @@ func (f *fixture) background(line string, stdin io.Reader) (next func() string, 
 	}
 }
 
-// --follow prints each new record without waiting for more, until Ctrl-C.
+// --follow prints each new record once it has committed, without waiting for more, until Ctrl-C.
 func TestConsumeFollows(t *testing.T) {
 	for _, m := range []mode{beside, socket} {
 		f := newFixture(t, m, fillOrders)
+		p := kit.Must(f.engine.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "follower"}))(t)
+		send := func(value string) stream.Txn {
+			tx := kit.Must(p.Begin(t.Context()))(t)
+			kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "orders", Key: []byte("k"), Value: []byte(value)}))(t)
+			return tx
+		}
+		open := send("open at the start")
 		next, interrupt := f.background("consume $DIR --topic orders --last 1 --follow", nil)
 		kit.Eq(t, "old record", next(), "order 9")
-		openTxn(t, f.engine, "new")
+		kit.Check(t, open.Commit(t.Context()))
+		kit.Eq(t, "record that was held back", next(), "open at the start")
+		kit.Check(t, send("aborted").Abort(t.Context()))
+		kit.Check(t, send("new").Commit(t.Context()))
 		kit.Eq(t, "new record", next(), "new")
 		kit.Eq(t, "status", interrupt(), exitInterrupted)
 	}

@@ -103,10 +103,11 @@ func choiceFlag[T any](c *cobra.Command, p *T, name string, choices map[string]T
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// isolationFlag adds --isolation-level. purpose says what read_committed is for.
-func isolationFlag(c *cobra.Command, committed *bool, purpose string) {
+// isolationFlag adds --isolation-level, and sets its default. verb says what read_uncommitted does with further records.
+func isolationFlag(c *cobra.Command, committed *bool, verb string) {
+	*committed = true
 	choiceFlag(c, committed, "isolation-level", map[string]bool{"read_uncommitted": false, "read_committed": true},
-		"the `level`: read_uncommitted (default), or read_committed "+purpose)
+		"the `level`: read_committed (default), or read_uncommitted to "+verb+" aborted and open transactions")
 }
 
 // dryRunFlag adds --dry-run to a command that changes something unless it is given.

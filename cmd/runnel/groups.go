@@ -34,7 +34,7 @@ var (
 		resetHelp: `Move the committed offsets of a group without members
 
 --shift-by counts records, not offsets, so 1 skips the record that 'runnel consume --from-group' prints first.
-If the group reads only committed records, give both commands --isolation-level read_committed.
+If the group also reads aborted records, as Kafka's clients do, give both commands --isolation-level read_uncommitted.
 A closed directory may still list Kafka clients and static members of its last run. --execute removes them.`,
 		resetExample: `runnel groups reset ./data --group billing --all-topics --to-earliest --execute
 runnel groups reset ./data --group billing --topic orders:3 --shift-by 1 --execute   # skip one record
@@ -226,7 +226,7 @@ A reset that would move nothing fails.`,
 	numberFlag(c, &req.Offset, "to-offset", 0, "to this `offset`")
 	numberFlag(c, &req.Shift, "shift-by", math.MinInt64, "by `n` records; backwards if it is negative")
 	if !k.queue { // a queue sees only committed records
-		isolationFlag(c, &req.Committed, "to count only committed records")
+		isolationFlag(c, &req.Committed, "count")
 	}
 	f.Func("to-datetime", "to the first record at or after this `time`; UTC unless it has a zone", func(s string) error {
 		ms, err := notation.ParseTime(s)

@@ -89,7 +89,7 @@ func perfConsumeCommand(a *app) *cobra.Command {
 	c = dirCommand("consume", `Measure a consumer, like kafka-consumer-perf-test
 
 It reads all partitions without a group, and commits nothing.
-Without --timeout or read_committed, it waits up to 3 minutes for a record that a cluster has, since the link may be slow.
+Without --timeout, it waits up to 3 minutes for a record that a cluster has, since the link may be slow.
 
 --command-property is --property, and takes several settings. --consumer.config is --command-config. These settings are known:
 `+wrapNames(consumerProperties),
@@ -107,9 +107,10 @@ runnel perf consume --servers kafka1:9092 --topic test --num-records 1000000`,
 	c.Flags().Int64Var(&req.Records, "messages", 0, "the same `number`, as older Kafka spells it")
 	c.Flags().BoolVar(&req.FromLatest, "from-latest", false, "read only new records")
 	millisFlag(c, &req.Timeout, "timeout", 10_000, "`ms` to wait for a record, with --num-records or --from-latest")
-	choiceFlag(c, &req.Isolation, "isolation-level", map[string]stream.Isolation{
-		"read_uncommitted": stream.ReadUncommitted, "read_committed": stream.ReadCommitted,
-	}, "the `level`: read_uncommitted (default) or read_committed")
+	req.Isolation = ops.ReadCommitted
+	choiceFlag(c, &req.Isolation, "isolation-level", map[string]ops.IsolationLevel{
+		"read_uncommitted": ops.ReadUncommitted, "read_committed": ops.ReadCommitted,
+	}, "the `level`: read_committed (default) or read_uncommitted")
 	c.Flags().IntVar(&req.FetchSize, "fetch-size", 0, "`bytes` that a poll returns at most (default 50 MiB)")
 	// These flags of Kafka's tool are accepted and ignored. Kafka's tool ignores --threads too, and the output here always has the
 	// form that the other two flags ask for.

@@ -88,7 +88,7 @@ type Clients interface {
 	Groups() []string
 	// Topics returns the topics that the group's open consumers subscribe to, with duplicates.
 	Topics(group string) []string
-	// ResetsToStart reports whether the group has open consumers, and all have ResetEarliest.
+	// ResetsToStart reports whether the group has open consumers, and none starts at the log end.
 	ResetsToStart(group string) bool
 	// ResumeDamaged resumes the consumers that damage in tp has paused.
 	ResumeDamaged(tp kafka.TopicPartition)

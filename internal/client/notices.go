@@ -62,7 +62,7 @@ func (n *Notices) ReportSkip(s Skip, logger *slog.Logger, event func(string, kaf
 
 	message := "skipping records that retention or DeleteRecords has removed before they were read"
 	if s.To > s.LogStart {
-		message += ", and by ResetLatest all later ones too; ResetNearest would continue at the oldest record"
+		message += ", and by ResetLatest all later ones too; the default Reset would continue at the oldest record"
 	}
 	logger.Warn(message, "group", kafka.Printable(s.Group), "partition", s.TopicPartition, "from", s.From, "to", s.To,
 		"skipped", s.To-s.From, "removed", s.Removed())
@@ -134,7 +134,7 @@ func ExplainRemoved(committed, logStart int64, isProcessor bool) string {
 			"is moved past them", logStart-committed)
 	}
 	return fmt.Sprintf("; %d offsets from the committed one on have been removed, so a consumer that starts there follows its Reset, "+
-		"and by default skips all records", logStart-committed)
+		"and by default continues at the oldest record", logStart-committed)
 }
 
 // StartAtEnd describes a group that has no offset in a partition, and therefore starts after the existing records.
@@ -158,7 +158,7 @@ func (n *Notices) ReportStartAtEnd(s StartAtEnd, logger *slog.Logger) {
 	if s.MayHaveRun || s.IsInDoubt {
 		level = slog.LevelWarn
 	}
-	message := "skipping the records so far, because the group has no committed offset here and Reset is not ResetEarliest"
+	message := "skipping the records so far, because the group has no committed offset here and its Reset starts at the end"
 	if s.IsInDoubt {
 		n.count(s.Group, skipped)
 		message += "; whether the partition is newer than the group's subscription is unknown"

@@ -132,7 +132,7 @@ func ProcessorMetrics[M any](ctx context.Context, ps *Processors) map[string]M {
 }
 
 // ProcessorReader says for which processor a consumer without a group reads. The test kit's history has no other way to tell.
-// On a read-only engine, the mark also lets the consumer read committed records beside a writer; see BesideWriter.
+// On a read-only engine, such a consumer stops at a transaction that a crash has left open; see log.MarkerFilter.PresumesAborts.
 type ProcessorReader struct {
 	Name string // of the processor
 	// Term distinguishes the readers of the inputs from each other. It is 0 for a reader of the state or of lookups.

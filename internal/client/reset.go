@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -22,6 +23,28 @@ func WarnOfLeftOut(logger *slog.Logger, group string, moved int, leftOut []kafka
 		logger.Warn("the reset has moved nothing, because the group has no offsets; name its partitions in ResetOffsets",
 			"group", kafka.Printable(group))
 	}
+}
+
+// oldStartAge is the age of a first record from which a group's start there is worth a warning.
+const oldStartAge = time.Hour
+
+// OldStarts has the topics in which a consumer has warned that its group begins with old records. The zero value is ready.
+type OldStarts struct{ topics map[string]bool }
+
+// Check warns, once for each topic, if the first record of a group without an offset is old. The group may have been meant to
+// continue from somewhere: its name may be mistyped, or its offsets may have expired.
+func (o *OldStarts) Check(logger *slog.Logger, group string, tp kafka.TopicPartition, timestamp, now time.Time) {
+	hasTimestamp := timestamp.UnixMilli() >= 0
+	if !hasTimestamp || now.Sub(timestamp) <= oldStartAge || o.topics[tp.Topic] {
+		return
+	}
+	if o.topics == nil {
+		o.topics = map[string]bool{}
+	}
+	o.topics[tp.Topic] = true
+	logger.Warn("the group has no offset here, so it starts at the oldest record, which is over an hour old; "+
+		"ResetLatest would skip such records, and ResetEarliest reads them without this warning",
+		"group", kafka.Printable(group), "partition", tp, "age", now.Sub(timestamp).Round(time.Second))
 }
 
 // maxListed is how many partitions a message names.

@@ -51,3 +51,12 @@ func LogAbandoned(logger *slog.Logger, group string, records Spans) {
 			"records", records.String())
 	}
 }
+
+// LogUncommitted names the records of a last poll that a consumer leaves without a commit. It ignores empty spans.
+func LogUncommitted(logger *slog.Logger, group string, records Spans) {
+	maps.DeleteFunc(records, func(_ kafka.TopicPartition, s Span) bool { return s.First > s.Last })
+	if len(records) > 0 {
+		logger.Warn("the records of the last poll are not committed, and will be delivered again; if they are finished, call Commit first",
+			"group", kafka.Printable(group), "records", records.String())
+	}
+}

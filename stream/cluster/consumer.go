@@ -51,13 +51,13 @@ type consumer struct {
 		lost         []stream.TopicPartition // lost partitions that the listener has not been told of
 
 		partitions     map[stream.TopicPartition]*partitionConsumer
-		ready          []*partitionConsumer         // those with buffered records
-		unfinished     []*partitionConsumer         // those with records in a loop body
-		lastPolled     map[*partitionConsumer]int64 // the first offsets that the last Poll returned
-		crashed        bool                         // see abandonLastPoll
-		needsPositions bool                         // some may have no position
-		fetching       map[int32]bool               // by leader
-		sessions       map[int32]fetchSession       // by leader; a running fetch works on a copy
+		ready          []*partitionConsumer   // those with buffered records
+		unfinished     []*partitionConsumer   // those with records that the application has not finished
+		hasPolled      bool                   // those records are from Poll, and not from a loop
+		crashed        bool                   // see abandonLastPoll
+		needsPositions bool                   // some may have no position
+		fetching       map[int32]bool         // by leader
+		sessions       map[int32]fetchSession // by leader; a running fetch works on a copy
 
 		polls         int // the number of running polls
 		lastPoll      time.Time
@@ -65,10 +65,14 @@ type consumer struct {
 		expiry        expiryGuard
 		lastPartition stream.TopicPartition // of the last delivered record
 		lastOffset    int64
+		oldStarts     client.OldStarts
 	}
 }
 
 func consumerDefaults(c stream.ConsumerConfig) stream.ConsumerConfig {
+	if c.Reset == stream.ResetDefault && c.Group == "" {
+		c.Reset = stream.ResetNearest
+	}
 	c.CommitInterval = cmp.Or(c.CommitInterval, client.DefaultCommitInterval)
 	c.MaxPollInterval = cmp.Or(c.MaxPollInterval, client.DefaultMaxPollInterval)
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, client.DefaultSessionTimeout)
@@ -104,7 +108,6 @@ func (c *clusterClient) newConsumer(ctx context.Context, cfg stream.ConsumerConf
 	co.mu.classic = needsClassic(cfg)
 	co.mu.sessions = map[int32]fetchSession{}
 	co.mu.fetching = map[int32]bool{}
-	co.mu.lastPolled = map[*partitionConsumer]int64{}
 	co.mu.lastCommit = time.Now()
 	co.mu.lastOffset = -1
 	if co.conn, err = c.newConn(); err != nil {
@@ -182,7 +185,7 @@ func (c *consumer) orAssignment(tps []stream.TopicPartition) []stream.TopicParti
 	return tps
 }
 
-// Close commits, calls the listener and leaves the group. During a panic it does not commit the last poll.
+// Close commits, calls the listener and leaves the group.
 func (c *consumer) Close(ctx context.Context) error {
 	ctx = usercode.OrBackground(ctx)
 	if c.callbacks.IsCurrent() {
@@ -245,18 +248,43 @@ func (c *consumer) leaveAndFree() {
 	}
 }
 
-// abandonLastPoll marks the records of the last poll as unfinished, so that no automatic commit covers them. It is called when a
+// abandonLastPoll logs the unfinished records, and has the listener told that their partitions are lost. It is called when a
 // panicking goroutine closes the consumer or changes its subscription. turn and mu are held.
 func (c *consumer) abandonLastPoll() {
 	c.mu.crashed = true
-	for pc, offset := range c.mu.lastPolled {
-		c.markUnfinished(pc, offset)
-	}
 	abandoned := client.Spans{}
 	for _, pc := range c.mu.unfinished {
 		abandoned[pc.tp] = client.Span{First: pc.unfinished, Last: max(pc.unfinished, pc.delivered-1)}
 	}
 	client.LogAbandoned(c.client.options.Logger, c.config.Group, abandoned)
+}
+
+// warnOfLastPoll logs the records of the last Poll that stay uncommitted because the consumer gives up tps. mu is held, and
+// released meanwhile.
+func (c *consumer) warnOfLastPoll(ctx context.Context, tps []stream.TopicPartition) {
+	if c.config.Group == "" || c.config.ManualCommit || !c.mu.hasPolled || c.mu.crashed {
+		return
+	}
+	left := client.Spans{}
+	for _, tp := range tps {
+		if pc := c.mu.partitions[tp]; pc != nil && pc.unfinished >= 0 {
+			left[tp] = client.Span{First: pc.unfinished, Last: min(pc.delivered, pc.position) - 1}
+		}
+	}
+	if len(left) == 0 {
+		return
+	}
+	c.unlocked(func() {
+		// A transaction may have committed them, so the cluster is asked.
+		committed, err := c.conn.committed(ctx, c.config.Group, partitionsOf(left), false)
+		if err != nil {
+			return
+		}
+		for tp, span := range left {
+			left[tp] = client.Span{First: max(span.First, committed[tp].Offset), Last: span.Last}
+		}
+		client.LogUncommitted(c.client.options.Logger, c.config.Group, left)
+	})
 }
 
 // markUnfinished keeps automatic commits from passing offset until the next poll; mu is held.

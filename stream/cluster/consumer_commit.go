@@ -288,7 +288,7 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 	}
 	call := c.newCommit(nil)
 
-	// A loop body's record is not finished yet. A position from Seek may lie beyond the log end, and is then left out.
+	// The records of a loop body or of the last Poll are not finished yet. A position from Seek may lie beyond the log end, and is then left out.
 	var sought []stream.TopicPartition
 	for tp, at := range call.offsets {
 		if pc := c.mu.partitions[tp]; pc.unfinished >= 0 && pc.unfinished < at.Offset {

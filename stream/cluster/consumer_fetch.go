@@ -67,7 +67,7 @@ func (c *consumer) startFetch(leader int32, pcs []*partitionConsumer) {
 		pc.supply.askedAt = now
 	}
 
-	o := fetchOptions{isolation: c.config.Isolation, wait: fetchWait, minBytes: 1, maxBytes: c.fetchBytes}
+	o := fetchOptions{isCommittedOnly: c.config.Isolation == stream.ReadCommitted, wait: fetchWait, minBytes: 1, maxBytes: c.fetchBytes}
 
 	// Only a consumer that asks for MinBytes lets the broker hold a fetch for all of MaxWait.
 	if c.config.MinBytes > 1 && c.config.MaxWait > 0 {

@@ -277,6 +277,9 @@ func (c *consumer) revoke(ctx context.Context, tps []stream.TopicPartition) (err
 
 	// The listener may have called CommitAsync. That commit must leave while the partitions are still owned.
 	c.unlocked(func() { _ = c.commits.Flush(ctx) })
+	if err == nil {
+		c.warnOfLastPoll(ctx, tps)
+	}
 	c.remove(tps)
 	return err
 }

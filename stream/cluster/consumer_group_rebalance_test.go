@@ -163,7 +163,7 @@ func TestResetLatest(t *testing.T) {
 		fill(t, c, tp("t", 0), 0, 2)
 		var cs []stream.Consumer
 		for _, group := range []string{"", "g"} {
-			cs = append(cs, newConsumer(t, c, stream.ConsumerConfig{Group: group, Topics: []string{"t", "u"}}))
+			cs = append(cs, newConsumer(t, c, stream.ConsumerConfig{Group: group, Reset: stream.ResetLatest, Topics: []string{"t", "u"}}))
 		}
 		fill(t, c, tp("t", 0), 2, 3)
 		kit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))

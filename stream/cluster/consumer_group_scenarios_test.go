@@ -33,6 +33,7 @@ func scenarioGroupAdmin(t *testing.T, c stream.Client, _ func() stream.Client) {
 	kit.Eq(t, "state", kit.Must(a.Groups(t.Context(), "g"))(t)[0].State, "Stable")
 	kit.ErrorOf(t, "set under a member", a.SetOffsets(t.Context(), "g", stream.Offsets{tp("t", 0): {Offset: 1}}),
 		stream.ErrGroupNotEmpty)
+	kit.Check(t, co.Commit(t.Context()))
 	kit.Check(t, co.Close(t.Context()))
 
 	kit.Check(t, a.DeleteOffsets(t.Context(), "g", tp("t", 0)))

@@ -21,13 +21,14 @@ type partitionConsumer struct {
 	epoch         int32       // of the record before position
 	outOfRange    bool        // the reset policy decides the position, not the committed offset
 	verified      bool        // position is known to lie in the log
-	unfinished    int64       // the first offset in a loop body, or -1
+	unfinished    int64       // the first offset that the application has not finished, or -1
 	subscribedEnd int64       // from subscription.ends, or -1
 	resetTo       int64       // a position that no record has led to, until it is committed; otherwise -1
 	delivered     int64       // the offset after the last record that a poll has returned
 	covered       int64       // like delivered, but moveTo sets it to the new position
 	lastSeen      int64       // the position at the last call of renewOffsets or commitPastMarkers
 	isSought      bool        // the application has set the position, and no fetch has succeeded there
+	isAtOldest    bool        // ResetDefault has started the group here, and no record has been delivered since
 	skip          client.Skip // with outOfRange: the skip to report; resetTo fills in its To
 
 	buffered  []*kgo.Record // fetched, but not delivered
@@ -100,6 +101,7 @@ func (c *consumer) moveTo(pc *partitionConsumer, offset int64, verified bool) {
 	pc.verified = verified
 	pc.outOfRange = false
 	pc.isSought = false
+	pc.isAtOldest = false
 	pc.covered = offset
 	pc.resetTo = min(pc.resetTo, offset)
 	c.discard(pc)

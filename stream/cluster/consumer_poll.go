@@ -26,7 +26,7 @@ type pollCall struct {
 	max    int
 	wait   time.Duration // for the first record
 	linger time.Duration // for further ones
-	inLoop bool          // the records count as unfinished until the next poll
+	inLoop bool          // the poll is that of Records or Batches
 	// onTake, if set, sees the records before an interceptor can change them. The consumer's lock is held.
 	onTake func([]stream.Record)
 
@@ -156,7 +156,6 @@ func (c *consumer) beginPoll() {
 	}
 	c.mu.unfinished = c.mu.unfinished[:0]
 	c.mu.crashed = false
-	clear(c.mu.lastPolled)
 }
 
 // endPoll starts the MaxPollInterval.
@@ -248,7 +247,7 @@ func (c *consumer) take(call *pollCall) {
 	if call.records == nil {
 		call.records = make([]stream.Record, 0, min(call.max, len(c.mu.ready[0].buffered)))
 	}
-	var previous *partitionConsumer // a partition's records are taken in one piece
+	c.mu.hasPolled = !call.inLoop
 	for bytes := 0; len(c.mu.ready) > 0 && len(call.records) < call.max; {
 		pc := c.mu.ready[0]
 		r := pc.buffered[0]
@@ -258,12 +257,11 @@ func (c *consumer) take(call *pollCall) {
 		if bytes > c.config.MaxBytes && len(call.records) > 0 {
 			return
 		}
-		if call.inLoop {
-			c.markUnfinished(pc, r.Offset)
-		} else if pc != previous {
-			c.mu.lastPolled[pc] = r.Offset
+		c.markUnfinished(pc, r.Offset)
+		if pc.isAtOldest {
+			pc.isAtOldest = false
+			c.mu.oldStarts.Check(c.client.options.Logger, c.config.Group, pc.tp, r.Timestamp, time.Now())
 		}
-		previous = pc
 		call.records = append(call.records, withoutOrigin(toRecord(r)))
 		pc.buffered[0] = nil
 		pc.buffered = pc.buffered[1:]

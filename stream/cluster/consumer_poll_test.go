@@ -60,12 +60,12 @@ func TestResetLatestCountsFromTheSubscription(t *testing.T) {
 		everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 			create(t, c, "t", 1)
 			fill(t, c, tp("t", 0), 0, 3)
-			co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Listener: hooks{}})
+			co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, Listener: hooks{}})
 			fill(t, c, tp("t", 0), 3, 6)
 			kit.Eq(t, "records", values(gather(t, co, 3)), numbers(3, 6))
 		})
 	})
-	config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: true, MaxPollInterval: time.Minute}
+	config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, ManualCommit: true, MaxPollInterval: time.Minute}
 	t.Run("after an owner that commits nothing", func(t *testing.T) {
 		inVirtualTime(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 			create(t, c, "t", 1)

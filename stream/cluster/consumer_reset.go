@@ -17,7 +17,8 @@ import (
 // This file finds the positions of partitions that have none. The consumer's lock is held, and is released during requests. A Seek
 // or a revocation may happen meanwhile. It changes the partition's version, and the search then leaves that partition alone.
 
-// startsAtEnd reports whether a partition without a committed offset is read from its end.
+// startsAtEnd reports whether a partition without a committed offset is read from its end. After consumerDefaults,
+// ResetDefault is that of a group.
 func (c *consumer) startsAtEnd() bool {
 	return c.config.Reset == stream.ResetLatest || c.config.Reset == stream.ResetNearest
 }
@@ -120,7 +121,8 @@ func (c *consumer) planReset(pc *partitionConsumer, search *positionSearch) {
 	// is read from its start. Any other partition is read from its position when it was revoked, or else from its log end at the
 	// time of the subscription.
 	isFirst := !pc.outOfRange
-	wantsOldest := c.config.Reset == stream.ResetNearest && pc.outOfRange && pc.skip.Removed() > 0
+	isGone := pc.outOfRange && pc.skip.Removed() > 0
+	wantsOldest := (isGone && c.config.Reset != stream.ResetLatest) || (isFirst && c.config.Reset == stream.ResetDefault)
 	switch {
 	case c.config.Reset == stream.ResetNone:
 		c.fail(pc, kafka.ErrNoOffset)
@@ -150,9 +152,9 @@ func (s *subscription) mayBeNew(pc *partitionConsumer, search *positionSearch) b
 	return hasRun && pc.subscribedEnd >= 0 && pc.tp.Partition >= search.afterCommitted[pc.tp.Topic]
 }
 
-// resetTo sets the position that the reset policy has chosen, and reports the records that this skips. If the consumer starts at
-// the end, resetTo also schedules a commit of the position. Without the commit, the partition's next owner would start at a later
-// log end.
+// resetTo sets the position that the reset policy has chosen, and reports the records that this skips. Except with
+// ResetEarliest, it also schedules a commit of the position. Without the commit, the partition's next owner would start at a later log
+// end, or not notice what retention has removed meanwhile.
 func (c *consumer) resetTo(pc *partitionConsumer, offset int64, verified bool, search *positionSearch) {
 	if pc.outOfRange {
 		pc.skip.To = max(offset, pc.skip.LogStart)
@@ -164,8 +166,10 @@ func (c *consumer) resetTo(pc *partitionConsumer, offset int64, verified bool, s
 			MayHaveRun: len(s.earlier) > 0 || !c.commitsResets(), IsInDoubt: s.mayBeNew(pc, search),
 		}, c.client.options.Logger)
 	}
+	isAtOldest := !pc.outOfRange && c.config.Reset == stream.ResetDefault
 	c.moveTo(pc, offset, verified)
-	if c.startsAtEnd() && c.commitsResets() {
+	pc.isAtOldest = isAtOldest
+	if c.config.Reset != stream.ResetEarliest && c.commitsResets() {
 		pc.resetTo = offset
 		c.mu.lastCommit = time.Time{}
 	}

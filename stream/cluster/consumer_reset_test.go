@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -56,7 +57,7 @@ func awaitOffsets(t *testing.T, c stream.Client, group string, partitions int) {
 	})
 }
 
-// processFromTheEnd runs Process for group g on topic t, with the default Reset. end stops it and returns its error.
+// processFromTheEnd runs Process for group g on topic t, with ResetLatest. end stops it and returns its error.
 func processFromTheEnd(t *testing.T, c stream.Client, fn func([]stream.Record) error) (end func() error, ended <-chan struct{}) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -65,7 +66,7 @@ func processFromTheEnd(t *testing.T, c stream.Client, fn func([]stream.Record) e
 		defer close(done)
 		err = c.Process(ctx, stream.ProcessConfig{
 			Producer: stream.ProducerConfig{TransactionalID: "starts"},
-			Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"t"}},
+			Consumer: stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}},
 		}, func(_ context.Context, _ stream.Txn, rs []stream.Record) error { return fn(rs) })
 	}()
 	end = func() error {
@@ -114,7 +115,7 @@ func TestProcessStoresWhereItStarts(t *testing.T) {
 func TestStartsAreCommittedBeforeTheFirstRecord(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 3)
-		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, CommitInterval: time.Hour})
+		co := newConsumer(t, c, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, CommitInterval: time.Hour})
 		fill(t, c, tp("t", 0), 0, 2)
 		gather(t, co, 1)
 		kit.Eq(t, "offsets", len(kit.Must(co.Committed(t.Context()))(t)), 3)
@@ -127,7 +128,7 @@ func TestPartitionAddedWhileTheGroupIsDown(t *testing.T) {
 		t.Run(fmt.Sprint("manual=", isManual), func(t *testing.T) {
 			everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 				create(t, c, "t", 2)
-				config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: isManual}
+				config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, ManualCommit: isManual}
 				co := newConsumer(t, c, config)
 				fill(t, c, tp("t", 0), 0, 1)
 				kit.Check(t, co.CommitRecords(t.Context(), gather(t, co, 1)...))
@@ -148,7 +149,7 @@ func TestManualCommitSkipsWithAWarning(t *testing.T) {
 		kit.Check(t, c.Admin().AddPartitions(t.Context(), "t", 2))
 		fill(t, c, tp("t", 1), 100, 103)
 		time.Sleep(time.Second)
-		config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: true}
+		config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, ManualCommit: true}
 		co := newConsumer(t, c, config)
 		fill(t, c, tp("t", 0), 0, 1)
 		kit.Check(t, co.CommitRecords(t.Context(), gather(t, co, 1)...))
@@ -284,7 +285,7 @@ func TestProcessWaitsForTheCommitOfItsStart(t *testing.T) {
 		streamtest.FailNextCommit(t, e)
 		config := stream.ProcessConfig{
 			Producer: stream.ProducerConfig{TransactionalID: "starts"},
-			Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Listener: onAssigned(func() { fill(t, e, tp("t", 0), 0, 1) })},
+			Consumer: stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, Listener: onAssigned(func() { fill(t, e, tp("t", 0), 0, 1) })},
 		}
 		kit.Is(t, e.Process(t.Context(), config, func(context.Context, stream.Txn, []stream.Record) error { return errBoom }), errBoom)
 		_, ended := processFromTheEnd(t, e, func([]stream.Record) error { return errBoom })
@@ -304,11 +305,11 @@ func TestTopicCreatedWhileTheGroupIsDown(t *testing.T) {
 	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
 		create(t, c, "history", 1)
 		fill(t, c, tp("history", 0), 0, 5)
-		config := stream.ConsumerConfig{Group: "g", Topics: []string{"history", "t"}}
+		config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"history", "t"}}
 		co := newConsumer(t, c, config)
 		fill(t, c, tp("history", 0), 5, 6)
 		gather(t, co, 1)
-		kit.Check(t, co.Close(t.Context()))
+		kit.Check(t, errors.Join(co.Commit(t.Context()), co.Close(t.Context())))
 		kit.Eq(t, "skips of a new group", len(c.Metrics().SkippedRecords), 0)
 
 		create(t, c, "t", 1)
@@ -327,7 +328,7 @@ func TestSkipInDoubtIsCounted(t *testing.T) {
 	for _, hasOtherMember := range []bool{false, true} {
 		observed(t, stream.Options{}, func(t *testing.T, c stream.Client, _ *observer) {
 			create(t, c, "other", 1)
-			config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}}
+			config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}}
 			if hasOtherMember {
 				config.Topics = []string{"t", "other"}
 			}
@@ -338,7 +339,7 @@ func TestSkipInDoubtIsCounted(t *testing.T) {
 			fill(t, c, tp("t", 0), 0, 100)
 			if hasOtherMember {
 				streamtest.Go(t, func(ctx context.Context) error {
-					for _, err := range newConsumer(t, c, stream.ConsumerConfig{Group: "g", Topics: []string{"other"}}).Records(ctx) {
+					for _, err := range newConsumer(t, c, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"other"}}).Records(ctx) {
 						return err
 					}
 					return nil
@@ -366,13 +367,13 @@ func TestRemovedMarker(t *testing.T) {
 		kit.Check(t, c.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{tp("t", 0): 2}))
 		fill(t, c, tp("t", 0), 0, 100)
 
-		config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: true}
+		config := stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"t"}, ManualCommit: true}
 		co := newConsumer(t, c, config)
 		kit.Eq(t, "records", len(kit.Must(co.Poll(ctx, 100))(t)), either(c, 100, 0))
-		kit.Eq(t, "warnings", o.Count("ResetNearest would continue"), either(c, 0, 1))
+		kit.Eq(t, "warnings", o.Count("the default Reset would continue"), either(c, 0, 1))
 		kit.Check(t, co.Close(ctx))
 
-		config.Reset = stream.ResetNearest
-		kit.Eq(t, "records with ResetNearest", values(gather(t, newConsumer(t, c, config), 100)), numbers(0, 100))
+		config.Reset = stream.ResetDefault
+		kit.Eq(t, "records with the default Reset", values(gather(t, newConsumer(t, c, config), 100)), numbers(0, 100))
 	})
 }

@@ -65,7 +65,7 @@ func newResumed(t testing.TB, c stream.Consumer) stream.Consumer {
 	return c
 }
 
-// The automatic commit in Close covers the polled records, except one whose loop body exited early. A Commit in the
+// The automatic commit in Close covers the finished records, and so not one whose loop body exited early. A Commit in the
 // body covers that one.
 func TestAutomaticCommits(t *testing.T) { everywhere(t, scenarioAutomaticCommits) }
 
@@ -93,6 +93,7 @@ func scenarioAutomaticCommits(t *testing.T, c stream.Client, _ func() stream.Cli
 	kit.Eq(t, "second loop", leave("9", true), numbers(4, 10))
 	co := newConsumer(t, c, cfg)
 	kit.Eq(t, "polled", values(gather(t, co, 5)), numbers(10, 15))
+	kit.Must(co.PollInto(t.Context(), nil))(t)
 	kit.Check(t, co.Close(t.Context()))
 	co = newConsumer(t, c, cfg)
 	kit.Eq(t, "the rest", values(gather(t, co, 5)), numbers(15, 20))

@@ -222,6 +222,7 @@ func TestStaleEpochHeals(t *testing.T) {
 			if manual {
 				kit.Check(t, co.CommitOffsets(t.Context(), stale))
 			}
+			kit.Must(co.PollInto(t.Context(), nil))(t)
 			kit.Check(t, co.Close(t.Context()))
 
 			fill(t, c, tp("t", 0), 6, 7)

@@ -160,7 +160,7 @@ func (f electedFetcher) Fetch(
 		}
 	}
 	if leader >= 0 {
-		f.fetchVerified(ctx, leader, fetchOptions{isolation: iso, wait: wait}, parts)
+		f.fetchVerified(ctx, leader, fetchOptions{isCommittedOnly: iso == stream.ReadCommitted, wait: wait}, parts)
 	}
 
 	for i, p := range parts {

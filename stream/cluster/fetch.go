@@ -22,7 +22,7 @@ const partitionFetchBytes = 1 << 20
 
 // fetchOptions are the settings of one Fetch request.
 type fetchOptions struct {
-	isolation          stream.Isolation
+	isCommittedOnly    bool
 	markers            bool // return transaction markers too
 	wait               time.Duration
 	minBytes, maxBytes int32
@@ -64,7 +64,7 @@ func partitionBytes(total int32, batchBytes int) int32 {
 func (c *clusterClient) fetch(ctx context.Context, conn *conn, leader int32, o fetchOptions, parts ...*partitionFetch) {
 	linkBytes := int32(c.links.to(leader).down.Limit())
 	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel = int8(o.isolation)
+	req.IsolationLevel = isolationLevel(o.isCommittedOnly)
 	req.SessionEpoch = -1
 	req.MaxWaitMillis = millis(o.wait)
 	req.MinBytes = o.minBytes
@@ -156,7 +156,7 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 		f.cutBatchBytes = cutBatchBytes(p.RecordBatches)
 	}
 	opts := kgo.ProcessFetchPartitionOpts{Topic: f.tp.Topic, Partition: f.tp.Partition, KeepControlRecords: o.markers}
-	if o.isolation == stream.ReadCommitted {
+	if o.isCommittedOnly {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
 
@@ -243,4 +243,12 @@ func (d *decompressor) Decompress(src []byte, codec kgo.CompressionCodecType) (_
 	}
 	defer d.zstd.Put(z)
 	return z.DecodeAll(src, nil)
+}
+
+// isolationLevel returns the number by which Kafka's requests ask for committed records, or for all.
+func isolationLevel(isCommittedOnly bool) int8 {
+	if isCommittedOnly {
+		return 1
+	}
+	return 0
 }

@@ -118,7 +118,8 @@ func (c *clusterClient) lag(
 		from := max(positions[tp].Offset, starts[tp].Offset)
 		end := ends[tp].Offset
 		timer := time.AfterFunc(ageTimeout, giveUp)
-		err := c.scan(reading, tp, from, end, fetchOptions{isolation: iso, maxBytes: 16 << 10}, func(r *kgo.Record) bool {
+		options := fetchOptions{isCommittedOnly: iso == stream.ReadCommitted, maxBytes: 16 << 10}
+		err := c.scan(reading, tp, from, end, options, func(r *kgo.Record) bool {
 			lag = stream.Lag{Records: end - r.Offset, Time: max(time.Since(r.Timestamp), 0)}
 			return false
 		})

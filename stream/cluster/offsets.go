@@ -89,7 +89,7 @@ func readOffsets(
 	out stream.Offsets,
 ) error {
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.IsolationLevel = int8(iso)
+	req.IsolationLevel = isolationLevel(iso == stream.ReadCommitted)
 	for topic, ps := range byTopic(tps) {
 		t := kmsg.ListOffsetsRequestTopic{Topic: topic}
 		for _, n := range ps {

@@ -142,7 +142,7 @@ func keyOf(key string) []byte {
 	return []byte(key)
 }
 
-// Output is a topic that a processor produces to. It is created with the first record if it is missing. Read it with stream.ReadCommitted.
+// Output is a topic that a processor produces to. It is created with the first record if it is missing.
 // If it becomes unknown later, the processor waits for 30 s before it takes the topic for deleted.
 type Output[V any] struct {
 	Topic string

@@ -39,7 +39,7 @@ func (tx *Tx) reading() *tables.Reading { return &tx.call.Reading }
 func (tx *Tx) Now() time.Time { return tx.call.Now() }
 
 // Produce adds a record to the call's output, such as a job from job.Kind.Record. It neither keeps nor changes r. The record's Acks and
-// Sequence are ignored. Read the topic with stream.ReadCommitted.
+// Sequence are ignored.
 //
 // The topic must exist. If it refuses the record, the call has failed, as if it had returned that error.
 func (tx *Tx) Produce(r stream.Record) { tx.call.Produce(r, false) }

@@ -116,7 +116,7 @@ func TestWaitCaughtUp(t *testing.T) {
 		behind("corrupt", "q")
 		lift()
 		behind("in-0: 1 ready", "q")
-		f.polls(c, "aborted", "a")
+		f.polls(c, "a")
 		behind("in-0: records not committed: 1\nin-0: ", "g")
 		f.ok(c.Commit(f.ctx))
 		streamtest.WaitCaughtUp(f, remoteClient{f.eng}, "g")

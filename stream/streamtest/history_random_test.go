@@ -118,7 +118,8 @@ func (u randomUser) interceptors() []stream.ConsumerInterceptor {
 func (u randomUser) consume() {
 	co, err := u.c.NewConsumer(u.ctx, stream.ConsumerConfig{
 		Group: oneOf(u, "g", "g", "g", ""), InstanceID: oneOf(u, "", "", "", "static"), Topics: randomTopics,
-		Reset: stream.Reset(u.IntN(2)), Isolation: stream.Isolation(u.IntN(2)), Visibility: stream.Visibility(u.IntN(3)),
+		Reset:     []stream.Reset{stream.ResetDefault, stream.ResetEarliest, stream.ResetLatest}[u.IntN(3)],
+		Isolation: []stream.Isolation{stream.ReadCommitted, stream.ReadUncommitted}[u.IntN(2)], Visibility: stream.Visibility(u.IntN(3)),
 		Reuse: u.IntN(2) == 0, ManualCommit: u.IntN(2) == 0, CommitInterval: time.Millisecond, Interceptors: u.interceptors(),
 		MaxPollInterval: oneOf(u, 900*time.Millisecond, time.Minute), SessionTimeout: time.Second,
 		Assignors: []stream.Assignor{stream.CooperativeStickyAssignor(), stream.RangeAssignor()}[:1+u.IntN(2)],

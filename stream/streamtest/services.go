@@ -74,7 +74,7 @@ func awaitServices(t testing.TB, c stream.Client, topic string) {
 }
 
 const lateGroupAdvice = "Produce waits for a function of Go only until that blocks or sleeps. " +
-	"Wait for the group before you produce, or set Reset to ResetEarliest."
+	"Wait for the group before you produce, or let it start at the oldest record."
 
 // explainLateGroups arranges that, if t fails, its output names the groups that began to read topic only after this call.
 func explainLateGroups(t testing.TB, c stream.Client, topic string) {
@@ -89,12 +89,12 @@ func explainLateGroups(t testing.TB, c stream.Client, topic string) {
 		}
 		all, ok := groupsReading(c, topic)
 		if !ok && len(early) == 0 { // the client is closed
-			t.Logf("streamtest: no group had joined when Produce wrote to %q. With the default Reset, one that joined later has skipped "+
+			t.Logf("streamtest: no group had joined when Produce wrote to %q. If one that joined later starts at the log end, it has skipped "+
 				"those records. "+lateGroupAdvice, topic)
 		}
 		for _, group := range all {
 			if !slices.Contains(early, group) {
-				t.Logf("streamtest: group %q has joined only after Produce wrote to %q. With the default Reset, or another that starts at "+
+				t.Logf("streamtest: group %q has joined only after Produce wrote to %q. If it starts at "+
 					"the log end, it has skipped those records. "+lateGroupAdvice, group, topic)
 			}
 		}

@@ -22,7 +22,7 @@ type serviceFunc = func(context.Context) error
 
 // latest is a group with the default Reset that reads "in".
 func latest(group string) stream.ConsumerConfig {
-	return stream.ConsumerConfig{Group: group, Topics: []string{"in"}, CommitInterval: time.Millisecond, MaxWait: 10 * time.Millisecond}
+	return stream.ConsumerConfig{Group: group, Reset: stream.ResetLatest, Topics: []string{"in"}, CommitInterval: time.Millisecond, MaxWait: 10 * time.Millisecond}
 }
 
 // copyLoop copies what a consumer reads to the topic "out".

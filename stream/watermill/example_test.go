@@ -22,7 +22,7 @@ func Example() {
 	pub, err := runnel.NewPublisher(eng, runnel.PublisherConfig{})
 	check(err)
 	sub, err := runnel.NewSubscriber(eng, runnel.SubscriberConfig{
-		Consumer: stream.ConsumerConfig{Group: "billing", Reset: stream.ResetEarliest},
+		Consumer: stream.ConsumerConfig{Group: "billing"},
 	})
 	check(err)
 	check(pub.Publish("orders", message.NewMessage(watermill.NewUUID(), []byte("2 apples"))))

@@ -17,8 +17,8 @@ import (
 
 // SubscriberConfig configures a Subscriber. The zero value is valid: each subscription gets all new messages.
 type SubscriberConfig struct {
-	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and Reset to read
-	// older messages. Acknowledged messages are committed every CommitInterval, at a rebalance, and when the subscription ends. An
+	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and Reset to choose
+	// where a new group starts: by default at the oldest message. Acknowledged messages are committed every CommitInterval, at a rebalance, and when the subscription ends. An
 	// InstanceID gets the topic as a suffix: "a" becomes "a-orders", and "a-orders-2" for a second subscription to that topic.
 	// MaxPollInterval does not limit handlers. Topics, Borrow, Reuse and ManualCommit must not be set.
 	Consumer stream.ConsumerConfig
@@ -75,8 +75,10 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 // partitions in parallel, subscribe several times with a Group. The receiver owns the messages. A record that Watermill did not write has
 // an empty UUID.
 //
-// With ResetLatest, a new group gets the messages that are published after the call. Subscribe does not wait to join the group, so a
-// router's handlers start together. It creates a missing topic. If the client lacks the right to do so, Subscribe logs that and waits for
+// A new group gets all messages of the topic. Without a group, or with ResetLatest, the subscription gets those that are published after
+// the call. Subscribe does not wait to join the group, so a router's handlers start together.
+//
+// It creates a missing topic. If the client lacks the right to do so, Subscribe logs that and waits for
 // the topic. Later errors are logged too: a failed partition is tried again each second, and a damaged one waits for
 // stream.Engine.SkipCorrupt.
 //
@@ -97,8 +99,8 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	s.mu.Unlock()
 
 	// A router subscribes for one handler after the other, and Kafka holds a new group's first join for 3 s. If this call
-	// waited for that, the next handler would start 3 s later in its topic. A consumer with a listener joins in its polls.
-	if _, embedded := s.client.(*stream.Engine); !embedded && startsAtEnd(&config) && config.Listener == nil {
+	// waited for that, each handler would start 3 s after the one before it. A consumer with a listener joins in its polls.
+	if _, embedded := s.client.(*stream.Engine); !embedded && config.Group != "" && config.Listener == nil {
 		config.Listener = idleListener{}
 	}
 

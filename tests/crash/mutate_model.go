@@ -171,7 +171,7 @@ func (v *partView) due(at, end int64) int64 {
 
 // askRecords reads the whole partition and skips all reported damage.
 func (v *partView) askRecords(ctx context.Context, eng *stream.Engine, a *partAnswer) (err error) {
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadUncommitted, MaxWait: -1})
 	if err != nil {
 		return fmt.Errorf("F7: consumer: %w", err)
 	}

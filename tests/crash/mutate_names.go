@@ -85,7 +85,7 @@ func (v *partView) checkAppend(ctx context.Context, eng *stream.Engine, a partAn
 	if a.Failed != "" || rc.Offset != a.End {
 		return fmt.Errorf("A5: the new record is at %d, the log ended at %d, failed %q", rc.Offset, a.End, a.Failed)
 	}
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadUncommitted, MaxWait: -1})
 	if err != nil {
 		return fmt.Errorf("F7: consumer: %w", err)
 	}

@@ -52,7 +52,7 @@ func drain(
 
 // readAll reads partitions from the start and expects exactly n records.
 func readAll(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, n int) (partitionRecords, error) {
-	got, _, err := drain(ctx, eng, tps, stream.ConsumerConfig{Reset: stream.ResetNone})
+	got, _, err := drain(ctx, eng, tps, stream.ConsumerConfig{Reset: stream.ResetNone, Isolation: stream.ReadUncommitted})
 	for _, rs := range got {
 		n -= len(rs)
 	}
@@ -64,7 +64,7 @@ func readAll(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartitio
 
 // readToEnds reads partitions to their ends. If the log start overtakes it, it continues from there.
 func readToEnds(ctx context.Context, eng *stream.Engine, tps []stream.TopicPartition, ends stream.Offsets) (partitionRecords, error) {
-	got, positions, err := drain(ctx, eng, tps, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	got, positions, err := drain(ctx, eng, tps, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted})
 	for tp, at := range positions {
 		if at != ends[tp].Offset {
 			return nil, fmt.Errorf("A3: nothing comes of %v any more at %d, which ends at %d", tp, at, ends[tp].Offset)

@@ -50,7 +50,9 @@ func (t *Task) CheckErased(ctx context.Context, keys []string) error {
 // CountValues reads the state topic up to an offset, and counts the values of some keys. Replaced and aborted ones count too.
 func (t *Task) CountValues(ctx context.Context, keys []string, end int64) (count int64, _ error) {
 	isErased := matcherOf(keys)
-	consumer, err := t.Host.Source.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: poll.LongestWait})
+	consumer, err := t.Host.Source.NewConsumer(ctx, stream.ConsumerConfig{
+		Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted, Reuse: true, MaxWait: poll.LongestWait,
+	})
 	if err != nil {
 		return 0, err
 	}

@@ -157,7 +157,7 @@ func (d *diagnosis) dirtyReads() {
 		switch r := d.final.log.at(got.position); {
 		case !got.reader.isOfProgram() || !d.final.checkable(got) || d.final.removed(got.position, nil):
 		case d.final.inLog(got) && !r.visible && !d.final.undecided(r):
-			d.add("aborted record read", "%v got %v, whose transaction did not commit. Set Isolation to ReadCommitted.",
+			d.add("aborted record read", "%v got %v, whose transaction did not commit. Do not set Isolation to ReadUncommitted.",
 				got.reader, got.stored)
 		case !d.final.inLog(got):
 			d.add("unsynced record read", "%v got %v, and then a power cut or a failed sync took it. "+
@@ -200,7 +200,7 @@ func (d *diagnosis) earlyCommits() {
 				c, n, r, last.position)
 		case c == nil && total < len(committed):
 			d.add("automatic commit ahead of the work", "%v had committed %d records at the crash, up to %v, after only %d "+
-				"sends and calls of Do. A record counts as done at the next poll, at Close, or when its handler returns.",
+				"sends and calls of Do. A record counts as done at the next poll, or when its handler returns.",
 				r, len(committed), last.position, total)
 		}
 	}
@@ -275,8 +275,8 @@ func (d *diagnosis) skippedInput() {
 				d.add("partition not resumed", "%v never got %v. A PartitionError (%v) pauses it until Consumer.Resume.", r, x, err)
 			} else if r.seek.name != "" {
 				d.add("offsets kept by hand", "%v never got %v. %v set the position.", r, x, r.seek)
-			} else if r.config.Reset == stream.ResetLatest && !hasOffset {
-				d.add("start at the log end", "%v never got %v. It had no committed offset, and ResetLatest is the default: "+
+			} else if r.startsAtEnd() && !hasOffset {
+				d.add("start at the log end", "%v never got %v. It had no committed offset, and started at the log end: "+
 					"set Reset to ResetEarliest.", r, x)
 			}
 		}

@@ -58,6 +58,12 @@ func (r *reader) group() *group { return entry(&r.session.history.groups, r.conf
 // isOfProgram reports whether the program's own code reads with it, and so may do that wrongly.
 func (r *reader) isOfProgram() bool { return !r.session.Observer && r.processor.Name == "" }
 
+// startsAtEnd reports whether the reader begins at the end of a partition in which it has no offset.
+func (r *reader) startsAtEnd() bool {
+	reset := r.config.Reset
+	return reset == stream.ResetLatest || reset == stream.ResetNearest || (reset == stream.ResetDefault && r.config.Group == "")
+}
+
 // readsInputs reports whether the reader is that of a processor's inputs.
 func (r *reader) readsInputs() bool { return r.processor.Term != 0 }
 

@@ -87,6 +87,13 @@ func Poll(t testing.TB, c stream.Consumer, max int) []string {
 	return Values(kit.Must(c.Poll(t.Context(), max))(t))
 }
 
+// Finish marks the records of the last poll as finished, with a poll that does nothing else.
+func Finish(c stream.Consumer) {
+	ended, end := context.WithCancel(context.Background())
+	end()
+	_, _ = c.Poll(ended, 1)
+}
+
 func Values(rs []stream.Record) []string {
 	vs := []string{}
 	for _, r := range rs {
@@ -98,7 +105,7 @@ func Values(rs []stream.Record) []string {
 // ReadAll returns the records of a partition, from the first.
 func ReadAll(t testing.TB, client stream.Client, tps ...stream.TopicPartition) (all []stream.Record) {
 	t.Helper()
-	c := NewConsumer(t, client, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	c := NewConsumer(t, client, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted})
 	kit.Check(t, c.Assign(tps...))
 	for {
 		rs := kit.Must(c.Poll(t.Context(), 0))(t)

@@ -143,7 +143,7 @@ type readResult struct {
 // Read reads a partition to its end, skipping any reported damage.
 func (w *DamagedDir) Read(p stream.TopicPartition) (got readResult) {
 	w.T.Helper()
-	c := NewConsumer(w.T, w.Eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	c := NewConsumer(w.T, w.Eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted})
 	defer func() { kit.Check(w.T, c.Close(w.T.Context())) }()
 	kit.Check(w.T, c.Assign(p))
 	for range 1000 {

@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,16 +38,9 @@ func (m *GroupMember) Open(t testing.TB, eng *stream.Engine, c stream.ConsumerCo
 	if c.Topics == nil {
 		c.Topics = []string{"a"}
 	}
-	if c.Reset == stream.ResetLatest {
-		c.Reset = stream.ResetEarliest
-	} else if c.Reset == FromTheEnd {
-		c.Reset = stream.ResetLatest
-	}
+	c.Reset = cmp.Or(c.Reset, stream.ResetEarliest) // which commits no start, so the tests see only their own commits
 	m.Consumer = NewConsumer(t, eng, c)
 }
-
-// FromTheEnd selects ResetLatest for a member, because here the zero value means ResetEarliest.
-const FromTheEnd stream.Reset = 100
 
 func (m *GroupMember) heard(what string, tps []stream.TopicPartition) {
 	m.Mu.Lock()

@@ -373,7 +373,7 @@ func (g *TimedDir) segmentsOrNone() int {
 // Holes reads a partition from its start and returns the reported damage and the number of records.
 func (g *TimedDir) Holes(p stream.TopicPartition) (n int, damage []*stream.CorruptError) {
 	g.T.Helper()
-	c := NewConsumer(g.T, g.Eng, stream.ConsumerConfig{Reset: stream.ResetEarliest})
+	c := NewConsumer(g.T, g.Eng, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted})
 	kit.Check(g.T, c.Assign(p))
 	for range 100 {
 		rs, err := c.Poll(g.T.Context(), 0)

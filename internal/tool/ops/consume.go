@@ -59,6 +59,9 @@ type topicReader struct {
 	sent     int64
 	failed   failures
 	noted    map[string]bool // Last reads some offsets twice
+	// held has the lowest offset at which a scan has met an open transaction. That happens only beside a program without a socket,
+	// where the last stable offset is unknown.
+	held map[stream.TopicPartition]int64
 }
 
 func consume(ctx context.Context, e *stream.Engine, req ConsumeRequest, out Out[[]Record]) error {
@@ -77,7 +80,7 @@ func consume(ctx context.Context, e *stream.Engine, req ConsumeRequest, out Out[
 }
 
 func newTopicReader(ctx context.Context, e *stream.Engine, req ConsumeRequest, out Out[[]Record]) (*topicReader, error) {
-	r := &topicReader{e: e, req: req, out: out, noted: map[string]bool{}}
+	r := &topicReader{e: e, req: req, out: out, noted: map[string]bool{}, held: map[stream.TopicPartition]int64{}}
 	var err error
 	r.consumer, err = r.newConsumer(ctx, -1)
 	return r, err
@@ -89,8 +92,8 @@ func (r *topicReader) close(ctx context.Context) {
 
 func (r *topicReader) newConsumer(ctx context.Context, wait time.Duration) (stream.Consumer, error) {
 	c := stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: wait, MaxBytes: pollBytes}
-	if r.req.Committed {
-		c.Isolation = stream.ReadCommitted
+	if !r.req.Committed {
+		c.Isolation = stream.ReadUncommitted
 	}
 	return r.e.NewConsumer(ctx, c)
 }
@@ -116,6 +119,12 @@ func (r *topicReader) read(ctx context.Context) error {
 	} else {
 		for i := 0; err == nil && i < len(spans); i++ {
 			err = r.scan(ctx, spans[i], r.send)
+		}
+	}
+	for i, s := range spans {
+		if offset, ok := r.held[s.tp]; ok {
+			spans[i].to = offset
+			r.noteHeld(s.tp, offset)
 		}
 	}
 	if err != nil || !r.req.Follow || (len(spans) == 0 && len(ps) > 0) {
@@ -195,14 +204,20 @@ func (r *topicReader) spanOf(p *broker.Partition, committed int64) (span, error)
 		s.from, err = resolveOffset(p, stream.ToTime(time.UnixMilli(*r.req.Since)))
 	}
 	if r.req.Committed {
-		if s.to = min(end, l.LastStableOffset()); s.to < end && !r.req.Follow {
-			r.out.Notef("%s: an open transaction holds back the records from offset %d; see 'runnel txns'", s.tp, s.to)
+		if s.to = min(end, l.LastStableOffset()); s.to < end {
+			r.noteHeld(s.tp, s.to)
 		}
 	}
 	if r.req.Before != nil {
 		s.to = min(s.to, *r.req.Before)
 	}
 	return s, err
+}
+
+func (r *topicReader) noteHeld(tp stream.TopicPartition, offset int64) {
+	if !r.req.Follow {
+		r.out.Notef("%s: an open transaction holds back the records from offset %d; see 'runnel txns'", tp, offset)
+	}
 }
 
 // scan calls fn with the records of a span.
@@ -221,6 +236,9 @@ func (r *topicReader) scan(ctx context.Context, s span, fn func([]stream.Record)
 			}
 			continue
 		}
+		if len(rs) == 0 {
+			r.checkHeld(s)
+		}
 		for len(rs) > 0 && rs[len(rs)-1].Offset >= s.to {
 			rs = rs[:len(rs)-1]
 		}
@@ -233,6 +251,14 @@ func (r *topicReader) scan(ctx context.Context, s span, fn func([]stream.Record)
 		s.from = rs[len(rs)-1].Offset + 1
 	}
 	return nil
+}
+
+// checkHeld records in r.held where a scan has stopped, if that is short of its end.
+func (r *topicReader) checkHeld(s span) {
+	position, err := r.consumer.Position(s.tp)
+	if earlier, ok := r.held[s.tp]; err == nil && r.req.Committed && position < s.to && (!ok || position < earlier) {
+		r.held[s.tp] = position
+	}
 }
 
 // passOver handles the error of a poll. It moves c past records that are damaged or were removed meanwhile, and returns the new

@@ -194,7 +194,7 @@ func (req ResetRequest) plan(
 		if lost == nil {
 			m.Records = distance(records, old, m.New)
 		}
-		if req.Shift != nil && !req.Committed {
+		if req.Shift != nil && req.Committed {
 			noteAborted(o, p, min(old, m.New), max(old, m.New))
 		}
 		moves = append(moves, m)
@@ -255,8 +255,8 @@ func distance(records recordCounter, from, to int64) *int64 {
 	return &n
 }
 
-// noteAborted warns if a shift over [from, to) has counted records that readers of committed records never see. The
-// engine does not know which kind of reader a group is.
+// noteAborted warns if a shift over [from, to) has passed aborted records without counting them. A Kafka client reads those
+// by default, and the engine does not know which kind of reader a group is.
 func noteAborted(o Observer, p *broker.Partition, from, to int64) {
 	committed, err := newRecordCounter(p, true)
 	if err != nil {
@@ -266,7 +266,7 @@ func noteAborted(o Observer, p *broker.Partition, from, to int64) {
 	all.committed = false
 	with, without := distance(all, from, to), distance(committed, from, to)
 	if with != nil && without != nil && *with > *without {
-		o.Notef("%s: the shift counts %s; if the group reads only committed ones, add --isolation-level read_committed",
+		o.Notef("%s: the shift does not count %s; if the group reads those too, add --isolation-level read_uncommitted",
 			p.TopicPartition(), count(*with-*without, "aborted record"))
 	}
 }

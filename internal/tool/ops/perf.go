@@ -38,13 +38,22 @@ type PerfRequest struct {
 	KeySize int `json:"key_size,omitzero"` // bytes; 0: no key
 
 	// For PerfConsume.
-	Isolation  stream.Isolation `json:"isolation,omitzero"`
-	FromLatest bool             `json:"from_latest,omitzero"`
-	Timeout    time.Duration    `json:"timeout,omitzero"` // without a record
-	FetchSize  int              `json:"fetch_size,omitzero"`
+	Isolation  IsolationLevel `json:"isolation,omitzero"`
+	FromLatest bool           `json:"from_latest,omitzero"`
+	Timeout    time.Duration  `json:"timeout,omitzero"` // without a record
+	FetchSize  int            `json:"fetch_size,omitzero"`
 	// IsTimeoutGiven makes Timeout apply even while a cluster has records left, which a slow link may be carrying.
 	IsTimeoutGiven bool `json:"-"`
 }
+
+// IsolationLevel is a stream.Isolation as it crosses the socket: by Kafka's number.
+type IsolationLevel int8
+
+// The isolation levels.
+const (
+	ReadUncommitted IsolationLevel = iota
+	ReadCommitted
+)
 
 // PerfKeys says how a record gets its key, which is a decimal number. With "", it has none.
 type PerfKeys string

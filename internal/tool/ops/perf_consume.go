@@ -20,9 +20,11 @@ func perfReader(ctx context.Context, client stream.Client, req PerfRequest, maxW
 	for i := range tps {
 		tps[i] = stream.TopicPartition{Topic: req.Topic, Partition: int32(i)}
 	}
-	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{
-		Isolation: req.Isolation, Reset: stream.ResetEarliest, Reuse: true, MaxWait: cmp.Or(maxWait, -1), MaxBytes: req.FetchSize,
-	})
+	config := stream.ConsumerConfig{Reset: stream.ResetEarliest, Reuse: true, MaxWait: cmp.Or(maxWait, -1), MaxBytes: req.FetchSize}
+	if req.Isolation == ReadUncommitted {
+		config.Isolation = stream.ReadUncommitted
+	}
+	c, err := client.NewConsumer(ctx, config)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +68,7 @@ func newClusterReader(ctx context.Context, client stream.Client, req PerfRequest
 	}
 	r := &clusterReader{Consumer: c, timeout: cmp.Or(req.Timeout, defaultPerfTimeout), stopsAtEnds: stopsAtEnds, unfinished: c.Assignment()}
 	r.admin = client.Admin()
-	r.isPatient = !req.IsTimeoutGiven && req.Isolation != stream.ReadCommitted // an open transaction may hold back what is left
+	r.isPatient = !req.IsTimeoutGiven
 	if stopsAtEnds {
 		if r.ends, err = client.Admin().EndOffsets(ctx, r.unfinished...); err != nil {
 			return nil, errors.Join(err, c.Close(ctx))
@@ -93,9 +95,10 @@ func (r *clusterReader) hasRecordsLeft(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	ends, _ := r.admin.EndOffsets(ctx, r.unfinished...) // the caller reports that no record came
-	for tp, end := range ends {
-		if position, err := r.Position(tp); err == nil && position < end.Offset {
+	// Unlike the log end, the lag leaves out what an open transaction holds back.
+	lags, _ := r.Lag(ctx, r.unfinished...) // the caller reports that no record came
+	for _, lag := range lags {
+		if lag.Records > 0 {
 			return true
 		}
 	}

@@ -73,9 +73,7 @@ func searchLetters(ctx context.Context, b backendClient, req LettersRequest, out
 	if req.MaxRecords <= 0 || req.MaxBytes <= 0 || req.MaxTime <= 0 {
 		return fmt.Errorf("%w: a search needs its three limits", stream.ErrInvalidConfig)
 	}
-	// Beside a running program, only a processor's reader can ask for committed records.
-	asReader := client.ProcessorReader{Name: req.Processor}.Mark(ctx)
-	consumer, err := b.client.NewConsumer(asReader, stream.ConsumerConfig{
+	consumer, err := b.client.NewConsumer(ctx, stream.ConsumerConfig{
 		Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: lettersPollWait, MaxBytes: pollBytes,
 	})
 	if err != nil {

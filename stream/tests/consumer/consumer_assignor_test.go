@@ -87,6 +87,7 @@ func TestRollingRestartFromEagerToCooperative(t *testing.T) {
 				for _, m := range ms {
 					m.PollOnce(t) // all members are processing records when one leaves
 				}
+				kit.Check(t, ms[i].Commit(t.Context()))
 				kit.Check(t, ms[i].Close(t.Context()))
 				start(i, to)
 				write()

@@ -279,6 +279,7 @@ func TestCloseWaitsForAsynchronousCommits(t *testing.T) {
 		rig.Fill(t, eng, rig.TP("a", 0), 0, 10)
 		m := rig.NewMember(t, eng, stream.ConsumerConfig{})
 		m.PollOnce(t)
+		m.PollOnce(t)
 		release := d.Hang()
 		defer release()
 		a := &answered{}

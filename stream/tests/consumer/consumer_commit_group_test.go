@@ -320,8 +320,8 @@ func TestRevocationWaitsForItsCommit(t *testing.T) {
 	}
 }
 
-// Revoked partitions are committed first, as in Close.
-func TestRevocationCommitsTheLatestPoll(t *testing.T) {
+// The finished records of revoked partitions are committed first, as in Close. Those of the last poll are not finished.
+func TestRevocationCommitsFinishedRecords(t *testing.T) {
 	for name, giveUp := range map[string]func(c stream.Consumer) error{
 		"Unsubscribe": func(c stream.Consumer) error { return c.Unsubscribe() },
 		"Subscribe":   func(c stream.Consumer) error { return c.Subscribe("b") },
@@ -334,6 +334,7 @@ func TestRevocationCommitsTheLatestPoll(t *testing.T) {
 			rig.Fill(t, eng, rig.TP("a", 0), 0, 5)
 			c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 			kit.Eq(t, "polled", len(rig.Poll(t, c, 3)), 3)
+			kit.Eq(t, "polled last", len(rig.Poll(t, c, 1)), 1)
 			kit.Check(t, giveUp(c))
 			kit.Eq(t, "committed", rig.Committed(t, c, rig.TP("a", 0)), 3)
 		})

@@ -146,8 +146,8 @@ func TestCommitNeedsAGroup(t *testing.T) {
 	kit.Is(t, err, stream.ErrInvalidGroup)
 }
 
-// Close commits the records returned by all polls, including the last.
-func TestCloseCommitsWhatPollsReturned(t *testing.T) {
+// The Close of a consumer or of its engine commits the records of all polls but the last (E4).
+func TestCloseCommitsAllButTheLastPoll(t *testing.T) {
 	for _, how := range []string{"consumer", "engine"} {
 		t.Run(how, func(t *testing.T) {
 			rig.OnFileSystems(t, func(t *testing.T, g *rig.Dir) {
@@ -163,8 +163,8 @@ func TestCloseCommitsWhatPollsReturned(t *testing.T) {
 				}
 				eng = g.Reopen()
 				c = rig.NewConsumer(t, eng, conf)
-				kit.Eq(t, "committed", rig.Committed(t, c, rig.TP("a", 0)), 4)
-				kit.Eq(t, "next", rig.Poll(t, c, 1), rig.Numbers(4, 5))
+				kit.Eq(t, "committed", rig.Committed(t, c, rig.TP("a", 0)), 3)
+				kit.Eq(t, "next", rig.Poll(t, c, 1), rig.Numbers(3, 4))
 			})
 		})
 	}
@@ -246,6 +246,7 @@ func TestSeekAfterTheEndDoesNotBreakAutomaticCommits(t *testing.T) {
 			if then == "poll" {
 				kit.Eq(t, "polled", rig.Poll(t, c, 10), rig.Numbers(0, 5))
 			}
+			rig.Finish(c)
 			kit.Check(t, c.Close(t.Context()))
 			look := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g"})
 			kit.Eq(t, "committed in the other partition", rig.Committed(t, look, rig.TP("a", 1)), 5)
@@ -324,6 +325,7 @@ func TestAutomaticCommitLeavesOutWhatFailsMeanwhile(t *testing.T) {
 				time.Sleep(15 * time.Second) // it is online again
 				rig.Fill(t, eng, rig.TP("a", 1), 5, 6)
 				if then == "close" {
+					rig.Finish(c)
 					kit.Check(t, c.Close(t.Context()))
 				} else {
 					_, err := c.Poll(t.Context(), 99)
@@ -423,6 +425,7 @@ func TestAutomaticCommitRepeatsALostOne(t *testing.T) {
 				if then == "poll" {
 					kit.Eq(t, "polled", rig.Poll(t, m, 1), []string{})
 				} else {
+					rig.Finish(m)
 					kit.Check(t, m.Close(t.Context()))
 				}
 				kit.Eq(t, "offset after the next automatic commit", rig.OffsetOf(t, eng, rig.TP("a", 0)), 10)
@@ -480,6 +483,7 @@ func TestAutomaticCommitCoversPartitionsThatArePassedOver(t *testing.T) {
 				m.PollOnce(t)
 				kit.Eq(t, "passed over", m.Paused(), []stream.TopicPartition{damaged, paused})
 				kit.Eq(t, "committed before", rig.GroupOf(t, eng).Offsets, stream.Offsets{})
+				rig.Finish(m)
 				commit(t, eng, m)
 				for p, want := range map[stream.TopicPartition]int64{damaged: 37, paused: 20, good: 30} {
 					kit.Eq(t, p.String(), rig.GroupOf(t, eng).Offsets[p].Offset, want)

@@ -207,7 +207,7 @@ func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{
 	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}}
 	coop := stream.CooperativeStickyAssignor()
 	c := stream.ConsumerConfig{
-		Group: "g", Reset: stream.ResetEarliest, MaxWait: time.Duration(r.IntN(3)) * time.Second,
+		Group: "g", MaxWait: time.Duration(r.IntN(3)) * time.Second,
 		MaxPollInterval: modelLimit, CommitInterval: time.Duration(1+r.IntN(4)) * time.Second,
 		ManualCommit: r.IntN(4) == 0, SessionTimeout: time.Duration(1+r.IntN(10)) * time.Second, Listener: m,
 		Interceptors: []stream.ConsumerInterceptor{m},

@@ -213,7 +213,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 					rig.Create(t, g.Eng, "b", 1)
 					static := func(id string, topics ...string) *rig.GroupMember {
 						return rig.NewMember(t, g.Eng, stream.ConsumerConfig{
-							InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: rig.FromTheEnd, ManualCommit: true,
+							InstanceID: id, SessionTimeout: time.Minute, Topics: topics, Reset: stream.ResetLatest, ManualCommit: true,
 						})
 					}
 					first, other := static("x", "a"), static("y", "a", "b", "c")
@@ -261,7 +261,7 @@ func TestStaticMemberSeesWhatWasAddedWhileItWasAway(t *testing.T) {
 func TestPartitionAddedWhileAStaticMemberIsAway(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		rig.Create(t, g.Eng, "a", 2)
-		c := stream.ConsumerConfig{InstanceID: "x", Reset: rig.FromTheEnd, ManualCommit: true}
+		c := stream.ConsumerConfig{InstanceID: "x", Reset: stream.ResetLatest, ManualCommit: true}
 		rig.PollUntilStable(t, g.Eng, rig.NewMember(t, g.Eng, c))
 		g.Reopen()
 		kit.Check(t, g.Eng.Admin().AddPartitions(t.Context(), "a", 3))

@@ -91,7 +91,7 @@ func TestLateMemberHasNoClaim(t *testing.T) {
 // A partition that is added to a topic is read from its first record, whichever member gets it and whatever the reset
 // policy.
 func TestAddedPartitionIsReadFromItsFirstRecord(t *testing.T) {
-	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": rig.FromTheEnd} {
+	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": stream.ResetLatest} {
 		t.Run(name, func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				rig.Create(t, eng, "a", 1)
@@ -130,9 +130,9 @@ func TestNothingIsPassedOverWhenAnEmptyPartitionMoves(t *testing.T) {
 				for _, p := range rig.PartitionsOf("a", 0, 2) {
 					rig.Fill(t, eng, p, 0, before)
 				}
-				a := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: rig.FromTheEnd})
+				a := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetLatest})
 				rig.PollUntilStable(t, eng, a)
-				b := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: rig.FromTheEnd})
+				b := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetLatest})
 				for len(a.Assignment()) == 2 {
 					a.PollOnce(t)
 				}
@@ -155,7 +155,7 @@ func TestMatchingTopicsJoin(t *testing.T) {
 		rig.Create(t, eng, "b1", 2)
 		var ms []*rig.GroupMember
 		for range 2 {
-			c := rig.NewMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: rig.FromTheEnd})
+			c := rig.NewMember(t, eng, stream.ConsumerConfig{Topics: []string{}, Reset: stream.ResetLatest})
 			kit.Check(t, c.SubscribeRegexp(regexp.MustCompile("a.")))
 			ms = append(ms, c)
 		}
@@ -177,7 +177,7 @@ func TestMatchingTopicsJoin(t *testing.T) {
 // A group recovers when its topic is deleted and recreated. It drops the old offsets and reads the new topic from the
 // start.
 func TestTopicDeletedAndMadeAgainUnderAGroup(t *testing.T) {
-	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": rig.FromTheEnd} {
+	for name, reset := range map[string]stream.Reset{"earliest": stream.ResetEarliest, "latest": stream.ResetLatest} {
 		for _, seen := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " polls between ", seen), func(t *testing.T) {
 				streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -255,7 +255,7 @@ func TestPositionAtAndPastTheEnd(t *testing.T) {
 		// The records at the offset are deleted.
 		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "g", stream.Offsets{rig.TP("a", 0): {Offset: 1}}))
 		kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{rig.TP("a", 0): 3}))
-		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: rig.Numbers(3, 6), rig.FromTheEnd: {}} {
+		for reset, want := range map[stream.Reset][]string{stream.ResetEarliest: rig.Numbers(3, 6), stream.ResetLatest: {}} {
 			m := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: reset, ManualCommit: true})
 			kit.Eq(t, "before the start", rig.Poll(t, m, 9), want)
 			kit.Check(t, m.Close(t.Context()))
@@ -269,7 +269,7 @@ func TestRecordsInHandOfAMemberThatBeganAtTheEnd(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		rig.Create(t, eng, "a", 1)
 		rig.Fill(t, eng, rig.TP("a", 0), 0, 3)
-		c := stream.ConsumerConfig{Reset: rig.FromTheEnd, MaxPollInterval: limit, CommitInterval: rig.Forever}
+		c := stream.ConsumerConfig{Reset: stream.ResetLatest, MaxPollInterval: limit, CommitInterval: rig.Forever}
 		a := rig.NewMember(t, eng, c)
 		a.PollOnce(t)
 		rig.Fill(t, eng, rig.TP("a", 0), 3, 4)
@@ -291,7 +291,7 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 		for _, topic := range []string{"a", "b.0"} {
 			rig.Create(t, eng, topic, 1)
 		}
-		named := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: rig.FromTheEnd, MaxPollInterval: limit})
+		named := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetLatest, MaxPollInterval: limit})
 		matching := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "p", MaxPollInterval: limit})
 		kit.Check(t, matching.SubscribeRegexp(regexp.MustCompile(`b\..`)))
 		for _, c := range []stream.Consumer{named, matching} {
@@ -315,7 +315,7 @@ func TestPartitionAddedBeforeAMemberIsOut(t *testing.T) {
 func TestLatestOfATopicThatWasThere(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		rig.Create(t, eng, "a", 1)
-		m := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: rig.FromTheEnd})
+		m := rig.NewMember(t, eng, stream.ConsumerConfig{Reset: stream.ResetLatest})
 		m.PollOnce(t)
 		rig.Create(t, eng, "b", 1)
 		rig.Fill(t, eng, rig.TP("b", 0), 0, 10)

@@ -108,7 +108,7 @@ func TestIdleLoopWakes(t *testing.T) {
 				rig.Create(t, eng, "a", 1)
 				rig.Fill(t, eng, rig.TP("a", 0), 0, 1)
 				l := loop{rig.NewConsumer(t, eng, stream.ConsumerConfig{
-					Group: "g", Topics: []string{"a"}, Isolation: stream.ReadCommitted, MinBytes: 1000,
+					Group: "g", Topics: []string{"a"}, Reset: stream.ResetLatest, MinBytes: 1000,
 					MaxPollInterval: 5 * time.Second,
 				}), eng, make(chan stream.Record)}
 				ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)

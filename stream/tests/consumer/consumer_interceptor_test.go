@@ -192,6 +192,7 @@ func TestInterceptorsChangeRecordsAndNothingElse(t *testing.T) {
 				kit.Eq(t, "values", rig.Values(rs), []string{"yx", "yx", "yx"})
 				kit.Eq(t, "seen", seen, 3)
 				kit.Eq(t, "position", kit.Must(m.Position(rig.TP("a", 0)))(t), 3)
+				rig.Finish(m)
 				kit.Check(t, m.Close(t.Context()))
 				kit.Eq(t, "committed", rig.GroupOf(t, eng).Offsets[rig.TP("a", 0)], stream.OffsetMetadata{Offset: 3})
 			})
@@ -222,6 +223,7 @@ func TestInterceptorsHearOfCommits(t *testing.T) {
 		rig.Poll(t, m, 4) // commits 2
 		time.Sleep(2 * time.Second)
 		rig.Poll(t, m, 1)
+		rig.Finish(m)
 		kit.Check(t, m.Close(t.Context()))
 		kit.Eq(t, "heard", heard, []string{"2", "1", "7m", "1", "2", "6", "7"})
 	})

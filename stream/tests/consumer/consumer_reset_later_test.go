@@ -45,7 +45,7 @@ func (s *service) create(topic string, records int) {
 
 // join subscribes to topics, or to a pattern if the first has a dot.
 func (s *service) join(topics ...string) stream.Consumer {
-	c := rig.NewConsumer(s.t, s.eng, stream.ConsumerConfig{Group: "g", ManualCommit: s.isManual, MaxWait: -1})
+	c := rig.NewConsumer(s.t, s.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, ManualCommit: s.isManual, MaxWait: -1})
 	if strings.Contains(topics[0], ".") {
 		kit.Check(s.t, c.SubscribeRegexp(regexp.MustCompile(topics[0])))
 	} else {
@@ -161,7 +161,7 @@ func TestPartitionAddedBeforeResetOffsets(t *testing.T) {
 			}
 			s.cutPower()
 
-			c := rig.NewConsumer(t, s.eng, stream.ConsumerConfig{Group: "g", ManualCommit: s.isManual, MaxWait: -1})
+			c := rig.NewConsumer(t, s.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, ManualCommit: s.isManual, MaxWait: -1})
 			if usesAssign {
 				kit.Check(t, c.Assign(rig.PartitionsOf("a", 0, 2)...))
 			} else {
@@ -174,7 +174,7 @@ func TestPartitionAddedBeforeResetOffsets(t *testing.T) {
 
 			time.Sleep(time.Minute)
 			kit.Check(t, c.CommitOffsets(ctx, rig.OffsetAt(rig.TP("a", 0), 0)))
-			c = rig.NewConsumer(t, s.eng, stream.ConsumerConfig{Group: "g", ManualCommit: true, MaxWait: -1})
+			c = rig.NewConsumer(t, s.eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, ManualCommit: true, MaxWait: -1})
 			kit.Check(t, c.Assign(rig.TP("a", 1)))
 			kit.Eq(t, "records once the group has gone on without that partition", len(rig.Drained(t, c)), 0)
 		})

@@ -18,11 +18,11 @@ func TestResetLatestCountsFromTheAssignment(t *testing.T) {
 		rig.Create(t, eng, "a", 1)
 		rig.Fill(t, eng, a, 0, 2)
 		subscriber := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
-		overtaken := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}})
-		member := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		overtaken := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetLatest})
+		member := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"a"}})
 		assigned := rig.NewConsumer(t, eng, stream.ConsumerConfig{})
 		kit.Check(t, assigned.Assign(a))
-		resumed := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "h"})
+		resumed := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "h", Reset: stream.ResetLatest})
 		kit.Check(t, resumed.Assign(a))
 		kit.Check(t, eng.Admin().SetOffsets(t.Context(), "h", stream.Offsets{a: {Offset: 1}}))
 		rig.Fill(t, eng, a, 2, 5)
@@ -42,7 +42,7 @@ func TestResetLatestSurvivesARebalance(t *testing.T) {
 	for _, a := range []stream.Assignor{stream.RangeAssignor(), stream.CooperativeStickyAssignor()} {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			rig.Create(t, eng, "a", 2)
-			c := stream.ConsumerConfig{Reset: rig.FromTheEnd, Assignors: []stream.Assignor{a}}
+			c := stream.ConsumerConfig{Reset: stream.ResetLatest, Assignors: []stream.Assignor{a}}
 			first, second := rig.NewMember(t, eng, c), rig.NewMember(t, eng, c)
 			rig.Fill(t, eng, rig.TP("a", 0), 0, 1)
 			rig.Fill(t, eng, rig.TP("a", 1), 1, 2)
@@ -58,7 +58,7 @@ func TestResetLatestSurvivesARebalanceWithoutCommits(t *testing.T) {
 		rig.Create(t, eng, "a", 1)
 		rig.Fill(t, eng, rig.TP("a", 0), 0, 1)
 		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{
-			Group: "g", Topics: []string{"a"}, ManualCommit: true, Assignors: []stream.Assignor{stream.RangeAssignor()},
+			Group: "g", Topics: []string{"a"}, Reset: stream.ResetLatest, ManualCommit: true, Assignors: []stream.Assignor{stream.RangeAssignor()},
 		})
 		rig.Fill(t, eng, rig.TP("a", 0), 1, 3)
 		kit.Check(t, eng.Admin().AddPartitions(t.Context(), "a", 2))
@@ -72,7 +72,7 @@ func TestExplainCountsFromTheAssignment(t *testing.T) {
 		a := rig.TP("a", 0)
 		rig.Create(t, eng, "a", 1)
 		rig.Fill(t, eng, a, 0, 5)
-		rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}})
+		rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Reset: stream.ResetLatest, Topics: []string{"a"}})
 		rig.Fill(t, eng, a, 5, 7)
 		if s := rig.Explained(t, eng, a, nil); !strings.Contains(s, "at offset 5") || !strings.Contains(s, "2 records") {
 			t.Error(s)

@@ -54,6 +54,7 @@ func TestExplainSaysWhy(t *testing.T) {
 		}, "paused by the application for 4s at offset 1; 4 records wait, the first for 4s"},
 		"no member": {func(t *testing.T, eng *stream.Engine, m *rig.GroupMember) map[string]stream.Consumer {
 			_ = kit.Must(m.Poll(t.Context(), 2))(t)
+			rig.Finish(m)
 			kit.Check(t, m.Close(t.Context()))
 			time.Sleep(time.Minute)
 			return nil
@@ -240,7 +241,7 @@ func TestExplainHeldReaders(t *testing.T) {
 		say("held", m, "member m is held at offset 2 by the open transaction payments of producer "+
 			fmt.Sprintf("%d, epoch %d", info.ProducerID, info.ProducerEpoch), "7s old")
 		kit.Check(t, m.Close(t.Context()))
-		m = rig.NewMember(t, eng, stream.ConsumerConfig{ManualCommit: true})
+		m = rig.NewMember(t, eng, stream.ConsumerConfig{Isolation: stream.ReadUncommitted, ManualCommit: true})
 		kit.Eq(t, "polled", len(m.PollOnce(t)), 5)
 		if text := rig.Explained(t, eng, rig.TP("a", 0), nil); strings.Contains(text, "transaction") {
 			t.Errorf("read-uncommitted consumer: %s", text)

@@ -101,6 +101,7 @@ func TestOperatorAbortsATxn(t *testing.T) {
 			})
 			kit.Check(t, c.Assign(rig.TP("a", 1)))
 			kit.Eq(t, "polled", rig.Poll(t, c, 9), []string{"0"})
+			rig.Finish(c)
 			kit.Check(t, c.Close(t.Context()))
 			kit.Check(t, a.DeleteGroup(t.Context(), "g"))
 			switch call {

@@ -311,10 +311,7 @@ func TestReadOnlyEngineNoticesALaterWriter(t *testing.T) {
 		tx := kit.Must(rig.NewProducer(t, writer, stream.ProducerConfig{TransactionalID: "t"}).Begin(ctx))(t)
 		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		time.Sleep(time.Second) // until the reader looks for new records
-		_, err := c.Poll(ctx, 0)
-		kit.Is(t, err, stream.ErrLocked)
-		_, err = openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true}).NewConsumer(ctx, config)
-		kit.Is(t, err, stream.ErrLocked)
+		kit.Eq(t, "records of the open transaction", len(rig.Poll(t, c, 0)), 0)
 		kit.Check(t, writer.Close())
 		kit.Is(t, reader.Backup(ctx, "/backup"), stream.ErrLocked)
 	})

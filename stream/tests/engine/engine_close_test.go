@@ -264,6 +264,7 @@ func TestEngineCloseWaitsForAConsumersClose(t *testing.T) {
 		rig.Fill(t, eng, rig.TP("a", 0), 0, 5)
 		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Group: "g", Topics: []string{"a"}, Reset: stream.ResetEarliest})
 		kit.Eq(t, "polled", len(rig.Poll(t, c, 5)), 5)
+		rig.Finish(c)
 		syncing, release := make(chan struct{}), make(chan struct{})
 		var once sync.Once
 		g.Sim.Inject(func(op vfs.Op) error {
@@ -408,7 +409,6 @@ func TestEngineClosedByAPanic(t *testing.T) {
 			panic("a bug")
 		}()
 		kit.Eq(t, "the second run", rig.Poll(t, rig.NewConsumer(t, g.Reopen(), config), 100), rig.Numbers(0, 100))
-		kit.Eq(t, "after an orderly Close", rig.Poll(t, rig.NewConsumer(t, g.Reopen(), config), 100), []string{})
 	})
 }
 

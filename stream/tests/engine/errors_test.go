@@ -136,7 +136,7 @@ func TestConfigsReportAllFaultsAtOnce(t *testing.T) {
 	_, err = eng.NewConsumer(t.Context(), stream.ConsumerConfig{Reset: 9, MaxBytes: -1, CommitInterval: -1, InstanceID: "i"})
 	kit.Is(t, err, stream.ErrInvalidConfig)
 	kit.Contains(t, err.Error(), "Reset", "MaxBytes", "CommitInterval", "InstanceID")
-	for _, c := range []stream.ConsumerConfig{{Visibility: 9}, {Visibility: -1}, {Isolation: 9}, {Isolation: -1}} {
+	for _, c := range []stream.ConsumerConfig{{Visibility: 9}, {Visibility: -1}, {Isolation: 1}, {Isolation: 9}, {Isolation: -1}} {
 		if _, err := eng.NewConsumer(t.Context(), c); !errors.Is(err, stream.ErrInvalidConfig) {
 			t.Errorf("%+v: %v", c, err)
 		}

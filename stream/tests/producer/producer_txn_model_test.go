@@ -110,7 +110,7 @@ func (h *txnHistory) run() {
 	for range 4 {
 		h.readers = append(h.readers, &txnReader{h: h, pos: map[stream.TopicPartition]int64{},
 			paused: map[stream.TopicPartition]bool{}, c: stream.ConsumerConfig{
-				Reset: stream.ResetEarliest, MaxWait: -1, Isolation: stream.Isolation(h.r.IntN(2)),
+				Reset: stream.ResetEarliest, MaxWait: -1, Isolation: []stream.Isolation{stream.ReadUncommitted, stream.ReadCommitted}[h.r.IntN(2)],
 				Visibility: stream.Visibility(h.r.IntN(3)), Borrow: h.r.IntN(2) == 0,
 			}})
 	}

@@ -48,9 +48,6 @@ func (r *round) openReaders(ctx context.Context, t *topic) error {
 
 func (r *round) openConsumer(ctx context.Context, t *topic, g *group) error {
 	config := stream.ConsumerConfig{Group: g.name, Topics: []string{t.name}, Reset: stream.ResetEarliest, Reuse: true}
-	if r.Workload.Transaction > 0 {
-		config.Isolation = stream.ReadCommitted
-	}
 	if r.Workload.Backlog > 0 {
 		config.MaxPollInterval = 24 * time.Hour // the member does not poll while the backlog is written
 	}
