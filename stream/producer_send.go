@@ -126,7 +126,7 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		return err
 	}
 	if b.b.Count() > 0 {
-		a, err := p.sealAndAppend(pp, &b.b, first, last)
+		a, err := p.sealAndAppend(pp, &b.b, first, last, b.needsSync)
 		if err != nil {
 			return err
 		}
@@ -210,9 +210,9 @@ type appendResult struct {
 }
 
 // sealAndAppend seals, compresses and appends a batch, between beginAppend and endAppend. first and last are the lowest
-// and highest Record.Sequence in it, or 0.
+// and highest Record.Sequence in it, or 0. needsSync says that a record in it has AcksSynced.
 func (p *producer) sealAndAppend(
-	pp *partitionProducer, records *batch.Builder, first, last int64,
+	pp *partitionProducer, records *batch.Builder, first, last int64, needsSync bool,
 ) (appendResult, error) {
 	m := &pp.mu
 	count := int32(records.Count())
@@ -228,7 +228,7 @@ func (p *producer) sealAndAppend(
 			return appendResult{}, err
 		}
 	}
-	a, err := p.appendToLog(pp, b, last)
+	a, err := p.appendToLog(pp, b, last, log.AppendOptions{Awaited: needsSync})
 	if err != nil {
 		return appendResult{}, err
 	}
@@ -274,15 +274,15 @@ func (comp *compressor) compress(b batch.Batch) (batch.Batch, error) {
 }
 
 // appendToLog appends a sealed batch to the partition's log.
-func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence int64) (log.Appended, error) {
+func (p *producer) appendToLog(pp *partitionProducer, b batch.Batch, sequence int64, o log.AppendOptions) (log.Appended, error) {
 	if p.named == nil {
-		a, err := pp.mu.log.Append(b)
+		a, err := pp.mu.log.AppendWith(b, o)
 		if err != nil {
 			err = p.explainTxnError(pp, err)
 		}
 		return a, err
 	}
-	return p.named.Append(pp.mu.state, p.identity().Epoch, b, sequence)
+	return p.named.Append(pp.mu.state, p.identity().Epoch, b, sequence, o)
 }
 
 // onAppended retries or finishes a batch after an append attempt. pp.mu is held.

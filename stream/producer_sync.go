@@ -115,7 +115,7 @@ func (p *producer) appendDirect(
 	var records batch.Builder
 	records.Reset(pp.mu.buf)
 	records.Append(ms, r.Key, r.Value, headers)
-	a, err := p.sealAndAppend(pp, &records, r.Sequence, r.Sequence)
+	a, err := p.sealAndAppend(pp, &records, r.Sequence, r.Sequence, rec.Acks == AcksSynced)
 	plain := records.Len()
 	pp.mu.buf = records.Buffer(maxDirectBuffer)
 	if err != nil {

@@ -222,11 +222,13 @@ func (s *NamedProducerState) NextOffset() int64 { return s.next }
 
 // Append appends a batch for the instance with this epoch. sequence is the last sequence in the batch, or 0 if no
 // record has one. The caller holds the lock of s.
-func (n *NamedProducer) Append(s *NamedProducerState, epoch int16, b batch.Batch, sequence int64) (log.Appended, error) {
+func (n *NamedProducer) Append(
+	s *NamedProducerState, epoch int16, b batch.Batch, sequence int64, o log.AppendOptions,
+) (log.Appended, error) {
 	if _, err := n.CheckEpoch(epoch); err != nil {
 		return log.Appended{}, err
 	}
-	a, err := s.f.Append(b)
+	a, err := s.f.AppendWith(b, o)
 	if err != nil || a.Duplicate {
 		return a, err
 	}

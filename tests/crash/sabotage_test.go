@@ -41,6 +41,8 @@ var catches = map[sabotage.Switch]catch{
 	sabotage.AcceptAhead:     {"TestQueueAsAModel", "5", "G2"},
 	sabotage.GCOpenJob:       {"TestGCSurvivesEveryCut", "1", "A15"},
 
+	sabotage.VisibleBeforeSync: {"TestPowerCutTakesNoRecordThatWasRead", "1", "B5"},
+
 	sabotage.JournalNoSync:     {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.JournalFreedEarly: {"TestJournalSurvivesEveryCut", "4", anyImage},
 	sabotage.MetadataFirst:     {"TestJournalTakesRecordsWithTheirCommit", "5", anyImage},
