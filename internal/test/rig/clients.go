@@ -105,7 +105,7 @@ func Values(rs []stream.Record) []string {
 // ReadAll returns the records of a partition, from the first.
 func ReadAll(t testing.TB, client stream.Client, tps ...stream.TopicPartition) (all []stream.Record) {
 	t.Helper()
-	c := NewConsumer(t, client, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted})
+	c := NewConsumer(t, client, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadUncommitted, Visibility: stream.Published})
 	kit.Check(t, c.Assign(tps...))
 	for {
 		rs := kit.Must(c.Poll(t.Context(), 0))(t)

@@ -28,7 +28,7 @@ CREATE TABLE sales (value text)`
 // project is the projection of examples/offsets.md. It is tested in this module, which has the drivers.
 func project(ctx context.Context, client stream.Client, db *sql.DB) error {
 	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: []string{"orders"}, Visibility: stream.Durable, Isolation: stream.ReadCommitted, Reset: stream.ResetNone,
+		Topics: []string{"orders"}, Reset: stream.ResetNone,
 	})
 	if err != nil {
 		return err
@@ -134,10 +134,10 @@ func TestProjectionUnderTorture(t *testing.T) {
 	})
 }
 
-// placeOrders writes orders whose names are those of this start alone: plain ones that it does not sync, and transactions,
+// placeOrders writes orders whose names are those of this start alone: plain ones, and transactions,
 // of which it aborts every other one.
 func placeOrders(ctx context.Context, c stream.Client, start int) error {
-	plain, err := c.NewProducer(ctx, stream.ProducerConfig{Acks: stream.AcksWritten})
+	plain, err := c.NewProducer(ctx, stream.ProducerConfig{})
 	if err != nil {
 		return err
 	}
@@ -216,14 +216,6 @@ func (p projection) wantSales(values ...string) {
 	}
 }
 
-// withoutDurable is the client of a program that has dropped Visibility, as it must on a cluster.
-type withoutDurable struct{ stream.Client }
-
-func (c withoutDurable) NewConsumer(ctx context.Context, config stream.ConsumerConfig) (stream.Consumer, error) {
-	config.Visibility = stream.Published
-	return c.Client.NewConsumer(ctx, config)
-}
-
 // onEngineAndCluster runs a test with an engine, and with a client that speaks Kafka's protocol to one.
 func onEngineAndCluster(t *testing.T, test func(p projection)) {
 	t.Run("engine", func(t *testing.T) {
@@ -236,10 +228,7 @@ func onEngineAndCluster(t *testing.T, test func(p projection)) {
 			defer client.Close()
 			w.eng = broker.Engine
 			w.client = client
-			p := newProjection(w)
-			p.runFor(time.Minute, stream.ErrUnsupported)
-			w.client = withoutDurable{client}
-			test(p)
+			test(newProjection(w))
 		})
 	})
 }
@@ -249,7 +238,9 @@ func TestProjectionIsNotAheadAfterAPowerCut(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		p := newProjection(w)
 		p.produce("a")
-		streamtest.ProduceRecords(w.t, w.eng, "orders", stream.Record{Value: []byte("lost"), Acks: stream.AcksWritten})
+		streamtest.SlowNextSync(w.t, w.eng, "orders", time.Hour)
+		producer := kit.Must(w.eng.NewProducer(w.t.Context(), stream.ProducerConfig{}))(w.t)
+		producer.Produce(w.t.Context(), &stream.Record{Topic: "orders", Value: []byte("lost")}, nil)
 		p.runFor(time.Millisecond, context.DeadlineExceeded)
 		w.eng = streamtest.PowerCut(w.t, w.eng)
 		p.produce("b")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -20,9 +21,7 @@ import (
 // serveFeed is the feed of examples/offsets.md. It sends a partition as server-sent events.
 func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, tp stream.TopicPartition) error {
 	ctx := req.Context()
-	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{
-		Visibility: stream.Durable, Isolation: stream.ReadCommitted, Reset: stream.ResetNone,
-	})
+	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone})
 	if err != nil {
 		return err
 	}
@@ -100,8 +99,10 @@ func TestFeedResumesAfterAPowerCut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		reader := feedReader{t: t}
 		streamtest.Produce(t, eng, "news", "a")
-		streamtest.ProduceRecords(t, eng, "news", stream.Record{Value: []byte("lost"), Acks: stream.AcksWritten})
+		streamtest.SlowNextSync(t, eng, "news", time.Hour)
+		rig.NewProducer(t, eng, stream.ProducerConfig{}).Produce(t.Context(), &stream.Record{Topic: "news", Value: []byte("lost")}, nil)
 		reader.want(eng, feedEvent(1, "a"))
+		kit.Eq(t, "the end before the power cut", rig.EndOf(t, eng, rig.TP("news", 0)), 2)
 
 		eng = streamtest.PowerCut(t, eng)
 		streamtest.Produce(t, eng, "news", "b", "c")

@@ -147,7 +147,7 @@ func (h *txnHistory) open() {
 // live sets up an engine run, except for the transactional producers.
 func (h *txnHistory) live() {
 	h.plain = rig.NewProducer(h.t, h.eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Linger: h.linger()})
-	h.spy = rig.NewConsumer(h.t, h.eng, stream.ConsumerConfig{})
+	h.spy = rig.NewConsumer(h.t, h.eng, stream.ConsumerConfig{Isolation: stream.ReadUncommitted, Visibility: stream.Published})
 	h.check(h.spy.Assign(h.tps...))
 	h.groups = map[string]stream.Consumer{}
 	for g := range h.offsets {
