@@ -23,3 +23,6 @@ func HideMember(co stream.Consumer) {
 	defer c.mu.Unlock()
 	processMembers.Delete(c.mu.member)
 }
+
+// KeeperClientOf returns the client with which a keeper in c would write. Do not close it.
+func KeeperClientOf(c stream.Client) stream.Client { return c.(*clusterClient).newKeeperClient() }

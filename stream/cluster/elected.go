@@ -24,14 +24,19 @@ import (
 
 func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 	o := &c.options
-	inner := newClient(c.seeds, *o)
+	return elected.New(elected.Options{
+		Cluster: electedCluster{c.newKeeperClient()}, ClientID: o.ClientID, CacheDir: o.CacheDir, TopicDefaults: o.TopicDefaults,
+		Timeout: o.RequestTimeout, HasOwnTimeout: o.hasOwnTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
+	})
+}
+
+// newKeeperClient returns the client of an electedCluster, which shares the connections of c.
+func (c *clusterClient) newKeeperClient() *clusterClient {
+	inner := newClient(c.seeds, c.options)
 	inner.isElected = true
 	inner.conn = c.conn
 	inner.connOptions = c.connOptions
-	return elected.New(elected.Options{
-		Cluster: electedCluster{inner}, ClientID: o.ClientID, CacheDir: o.CacheDir, TopicDefaults: o.TopicDefaults,
-		Timeout: o.RequestTimeout, HasOwnTimeout: o.hasOwnTimeout, MetadataMaxAge: o.MetadataMaxAge, Logger: o.Logger, Tuning: tuning,
-	})
+	return inner
 }
 
 // electedCluster implements elected.Cluster. It has a client of its own, so that its producers stay out of the program's metrics,

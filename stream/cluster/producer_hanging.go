@@ -18,7 +18,8 @@ import (
 // Kafka can skip a transaction's marker in a partition that has no leader. The transaction then hangs there, and the producer's next
 // marker ends it too, so a commit would publish aborted records. Therefore a producer looks for such a transaction before it first
 // writes to a partition after a takeover, an abort or an outage. It supplies the missing marker by an empty transaction, which takes
-// no right beyond its own. The marker is a commit if the transaction is known to be committed, and otherwise an abort.
+// no right beyond its own. The marker is a commit if the transaction is known to be committed, and an abort if it is known to
+// be aborted. If Kafka has forgotten the outcome, the producer stops with ErrForgottenTxn.
 
 const (
 	// topicPatience is how long a transaction waits for the answers of partitions that it may not need.
@@ -195,10 +196,11 @@ func (s *txnSession) findInPartitions(ctx context.Context, tps []stream.TopicPar
 	return suspects, nil
 }
 
-// checkNotForgotten asks the operator about a transaction with an unknown outcome, if the options say so.
+// checkNotForgotten asks the operator about a transaction with an unknown outcome. A keeper aborts its own instead, since the whole
+// queue would stand still.
 func (s *txnSession) checkNotForgotten(suspects []suspect) error {
 	i := slices.IndexFunc(suspects, func(h suspect) bool { return h.isForgotten })
-	if i < 0 || !s.producer.client.options.StopAtForgottenTxn {
+	if i < 0 || s.producer.client.isElected {
 		return nil
 	}
 	h := suspects[i]
@@ -217,10 +219,10 @@ func (s *txnSession) findByProducers(ctx context.Context, tps []stream.TopicPart
 	for _, p := range open {
 		if p.ProducerID == s.id.id && p.Epoch <= s.id.epoch { // a later epoch is a successor's
 			target := txnTarget{tp: p.TopicPartition}
+			wasCommitted := s.outcomes.wasCommitted(target, p.Epoch) || s.outcomes.hasStored(target.tp, p.TxnStart)
 			suspects = append(suspects, suspect{
 				txnTarget: target, isSeen: true, start: p.TxnStart,
-				wasCommitted: s.outcomes.wasCommitted(target, p.Epoch) || s.outcomes.hasStored(target.tp, p.TxnStart),
-				isForgotten:  s.outcomes.isForgotten(target, p.Epoch),
+				wasCommitted: wasCommitted, isForgotten: !wasCommitted && s.outcomes.isForgotten(target, p.Epoch),
 			})
 		}
 	}

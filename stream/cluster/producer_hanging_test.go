@@ -239,21 +239,6 @@ func TestSkippedMarker(t *testing.T) {
 			kit.Check(s, beginIn(s, s.producer("id"), "a").Abort(s.Context()))
 			s.wantEndings("a Commit")
 		},
-		"of an abort before the last instance": func(s *skipper) {
-			s.leaveAborted("id", "a")
-			kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
-			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
-			s.wantEndings("a Abort")
-			kit.Contains(s, s.log.String(), "has forgotten its outcome")
-		},
-		"of an abort before the last instance's commit": func(s *skipper) {
-			p := s.producer("id")
-			s.skip("a")
-			kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
-			kit.Check(s, beginIn(s, p, "b").Commit(s.Context()))
-			kit.Check(s, beginIn(s, s.producer("id"), "a").Commit(s.Context()))
-			s.wantEndings("a Abort")
-		},
 		"found by an open transaction": func(s *skipper) {
 			s.leaveAborted("id", "b")
 			p := s.producer("id")
@@ -348,10 +333,15 @@ func TestSkippedMarker(t *testing.T) {
 			s.leaveAborted("_runnel_state.g", "a")
 			kit.Check(s, beginIn(s, s.producer("_runnel_state.g"), "b").Commit(s.Context()))
 			p := kit.Must(state.New(s.client, state.Config{Name: "g"}))(s)
-			defer streamtest.Go(s, p.Run)()
+			stopped := make(chan error, 1)
+			go func() { stopped <- p.Run(s.Context()) }()
 			s.update(p)
-			s.update(p, "a")
-			kit.Contains(s, s.log.String(), "has forgotten its outcome")
+			kit.Is(s, p.Update(s.Context(), func(_ context.Context, tx *state.Tx) error {
+				tx.Produce(stream.Record{Topic: "a", Key: []byte("k")})
+				return nil
+			}), cluster.ErrForgottenTxn)
+			kit.Is(s, <-stopped, cluster.ErrForgottenTxn)
+			s.locked(func() { kit.Eq(s, "its output has ended", slices.Contains(s.endings, "a Abort"), false) })
 		},
 		"beside a topic that the producer may not read": func(s *skipper) {
 			s.skip("b")
@@ -468,7 +458,8 @@ func TestSkippedMarkerAtADeadline(t *testing.T) {
 	}
 }
 
-func TestStopAtForgottenTxn(t *testing.T) {
+// Only a keeper aborts a transaction that may have been committed. (D1)
+func TestForgottenTxn(t *testing.T) {
 	forget := func(s *skipper) {
 		s.leaveAborted("id", "a")
 		kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
@@ -486,6 +477,31 @@ func TestStopAtForgottenTxn(t *testing.T) {
 			s.wantEndings()
 			s.locked(func() { delete(s.hanging, "a") })
 			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+		},
+		"stops a producer whose last instance has committed after the abort": func(s *skipper) {
+			p := s.producer("id")
+			s.skip("a")
+			kit.Check(s, beginIn(s, p, "a").Abort(s.Context()))
+			kit.Check(s, beginIn(s, p, "b").Commit(s.Context()))
+			_, err := beginIn(s, s.producer("id")).ProduceSync(s.Context(), &stream.Record{Topic: "a"})
+			kit.Is(s, err, cluster.ErrForgottenTxn)
+			s.wantEndings()
+		},
+		"stops a named producer": func(s *skipper) {
+			s.leaveAborted("runnel.name.n", "a")
+			kit.Check(s, beginIn(s, s.producer("runnel.name.n"), "b").Commit(s.Context()))
+			p := newProducer(s, s.client, stream.ProducerConfig{Name: "n"})
+			_, err := p.ProduceSync(s.Context(), &stream.Record{Topic: "a", Key: []byte("k"), Sequence: 1})
+			kit.Is(s, err, cluster.ErrForgottenTxn)
+			s.wantEndings()
+		},
+		"does not stop a keeper": func(s *skipper) {
+			forget(s)
+			p := newProducer(s, cluster.KeeperClientOf(s.client), stream.ProducerConfig{TransactionalID: "id"})
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+			kit.Check(s, p.Close(s.Context()))
+			s.wantEndings("a Abort")
+			kit.Contains(s, s.log.String(), "has forgotten its outcome")
 		},
 		"stops Process": func(s *skipper) {
 			forget(s)
@@ -510,6 +526,20 @@ func TestStopAtForgottenTxn(t *testing.T) {
 			s.crashLoop("a", 1)
 			s.wantEndings("a Abort")
 		},
+		"does not make a producer wait for a partition that is away": func(s *skipper) {
+			p := s.producer("id")
+			s.skip("a")
+			s.locked(func() { s.isSlow, s.away = true, "a" })
+			kit.Check(s, beginIn(s, p, "a").Commit(s.Context()))
+			kit.Check(s, beginIn(s, p, "b").Commit(s.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) { withSkipper(t, cluster.Options{ReplicationFactor: 3}, test) })
+	}
+}
+
+func TestStopAtForgottenTxn(t *testing.T) {
+	for name, test := range map[string]func(s *skipper){
 		"forgets a commit in a topic that was deleted": func(s *skipper) {
 			p := s.producer("id")
 			s.locked(func() { s.isSlow, s.away = true, "a" })
