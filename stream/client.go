@@ -41,8 +41,10 @@ type Client interface {
 // Sender sends records. Producer and Txn implement it.
 type Sender interface {
 	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r after it
-	// returns. If ctx ends before the record is appended to the log, the record fails. On a cluster, a batch that has been sent
-	// cannot be recalled.
+	// returns. Without a callback, a failure is returned by Producer.Flush or Close, or in a transaction by Commit.
+	//
+	// ctx limits only the call's own wait. If the call does not have to wait, it accepts the record even if ctx has ended, and the end
+	// of ctx never cancels a record that has been accepted.
 	//
 	// Produce can block in these cases:
 	//
@@ -70,6 +72,9 @@ type Sender interface {
 type Producer interface {
 	Sender
 	// Flush returns after the callbacks of all earlier records have run.
+	//
+	// If records of Produce without a callback have failed, Flush or Close returns the first failure, once. Records of a transaction,
+	// and those with AcksNone, do not count.
 	Flush(ctx context.Context) error
 	// LastSequence returns the Sequence of the last record written to a partition under this producer's name, or 0. It
 	// survives restarts and crashes. A producer without a name returns ErrUnsupported.
@@ -84,7 +89,8 @@ type Producer interface {
 	// Metrics returns a snapshot of the producer's counters.
 	Metrics() ProducerMetrics
 	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and callbacks get one
-	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Close is idempotent.
+	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Like Flush, it returns the first failure
+	// that no callback has got. Close is idempotent.
 	Close(ctx context.Context) error
 }
 

@@ -80,8 +80,8 @@
 // # Producing
 //
 // ProduceSync sends one record and waits. It appends on the caller's goroutine, and concurrent callers share a sync.
-// Produce copies the record into a batch and returns; a callback receives the outcome. ProduceAll sends a slice and
-// waits once. A producer is meant to be shared: any number of goroutines may call all three.
+// Produce copies the record into a batch and returns; a callback receives the outcome, or else Flush or Close returns a
+// failure. ProduceAll sends a slice and waits once. A producer is meant to be shared: any number of goroutines may call all three.
 //
 // The key chooses a record's partition. Record.Partition is ignored unless the producer has [ManualPartitioner].
 //

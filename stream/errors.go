@@ -26,7 +26,8 @@ var (
 	ErrInvalidPartitions error = kafka.ErrInvalidPartitions
 	// ErrInvalidConfig: a setting has an invalid value.
 	ErrInvalidConfig error = kafka.ErrInvalidConfig
-	// ErrInvalidRecord: a record that cannot be stored, such as one with a negative timestamp.
+	// ErrInvalidRecord: a record that cannot be stored, such as one with a negative timestamp, or with a Sequence that its producer has
+	// passed over.
 	ErrInvalidRecord error = kafka.ErrInvalidRecord
 	// ErrInvalidGroup: the group's name is empty.
 	ErrInvalidGroup error = kafka.ErrInvalidGroup

@@ -56,7 +56,7 @@ func ExampleProducer_produceAll() {
 }
 
 // Load many records in large, compressed batches.
-func ExampleProducer_callback() {
+func ExampleProducer_load() {
 	ctx := context.Background()
 	eng := memory()
 	defer eng.Close()
@@ -64,13 +64,9 @@ func ExampleProducer_callback() {
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{Linger: 5 * time.Millisecond, Compression: stream.CompressionZstd})
 	check(err)
 	for i := range 1000 {
-		p.Produce(ctx, &stream.Record{Topic: "orders", Value: fmt.Append(nil, i)}, func(_ stream.Receipt, err error) {
-			if err != nil {
-				log.Print(err)
-			}
-		})
+		p.Produce(ctx, &stream.Record{Topic: "orders", Value: fmt.Append(nil, i)}, nil)
 	}
-	check(p.Flush(ctx)) // all callbacks have run
+	check(p.Flush(ctx)) // all records are stored
 
 	fmt.Println(p.Metrics().Records)
 	// Output: 1000

@@ -68,6 +68,7 @@ type producer struct {
 	ctx         context.Context
 	cancel      context.CancelCauseFunc // ends the waits of ackers
 	callbacks   callbacks
+	unreported  client.Unreported
 }
 
 // NewProducer returns a producer of this engine.
@@ -136,7 +137,10 @@ func (p *producer) identity() txn.Producer { return *p.id.Load() }
 func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID != "" {
-		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, errNeedsTxn)
+		if fn == nil && p.acks(r) != AcksNone { // the record is in no transaction that could report it
+			p.unreported.Add(errNeedsTxn)
+		}
+		p.queueCallback(fn, Receipt{}, errNeedsTxn)
 		return
 	}
 	p.produce(ctx, r, fn)
@@ -145,11 +149,14 @@ func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, erro
 func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	r = p.interceptSend(r)
 	var ticket bound.Ticket
-	pp, err := p.partitionFor(ctx, r, nil, &ticket)
+	var pp *partitionProducer
+	err := client.Refusal(ctx)
 	if err == nil {
-		done := ctx.Done()
+		pp, err = p.partitionFor(ctx, r, nil, &ticket)
+	}
+	if err == nil {
 		pp.mu.Lock()
-		if !p.putFast(done, pp, r, fn) {
+		if !p.putFast(pp, r, fn) {
 			err = p.bufferLocked(ctx, pp, r, batchEntry{fn: fn})
 		}
 		if !ticket.IsZero() {
@@ -158,7 +165,7 @@ func (p *producer) produce(ctx context.Context, r *Record, fn func(Receipt, erro
 		pp.mu.Unlock()
 	}
 	if err != nil {
-		p.reportRecord(&batchEntry{fn: fn}, Receipt{}, p.rejectRecord(err))
+		p.reportRecord(&batchEntry{fn: fn, acks: p.acks(r)}, Receipt{}, p.rejectRecord(err))
 	}
 }
 
@@ -183,7 +190,10 @@ func (p *producer) Flush(ctx context.Context) error {
 			return err
 		}
 	}
-	return cmp.Or(p.flush(ctx), p.e.errIfKilled())
+	if err := cmp.Or(p.flush(ctx), p.e.errIfKilled()); err != nil {
+		return err
+	}
+	return p.unreported.Take()
 }
 
 var errInProduceCallback = fmt.Errorf("%w: a produce callback cannot wait for callbacks", kafka.ErrUnsupported)
@@ -242,7 +252,7 @@ func (p *producer) Close(ctx context.Context) error {
 	if first {
 		p.e.unregister(p)
 	}
-	return errors.Join(err, p.e.errIfKilled())
+	return errors.Join(err, p.e.errIfKilled(), p.unreported.Take())
 }
 
 // shutDown gives every record its outcome, and stops all goroutines except the callback goroutine. It does not depend on that
@@ -300,7 +310,7 @@ func (p *producer) failAll(pp *partitionProducer) {
 	p.failBuffered(pp, func(*producerBatch) bool { return true }, func(*producerBatch) error { return kafka.ErrClosed })
 }
 
-// stopPartition waits for a running drain, then cancels the partition's timers and context watches.
+// stopPartition waits for a running drain, then cancels the partition's timers.
 func (p *producer) stopPartition(pp *partitionProducer) {
 	pp.mu.Lock()
 	defer pp.mu.Unlock()
@@ -318,5 +328,4 @@ func (p *producer) stopPartition(pp *partitionProducer) {
 	p.e.b.Wheel().Cancel(&a.linger)
 	p.e.b.Wheel().Cancel(&a.retry)
 	p.disarmDeadline(a)
-	a.unwatch()
 }

@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -43,8 +42,7 @@ type producerBatch struct {
 	plain      []func(Receipt, error)
 	acks       Acks
 	entries    []batchEntry
-	contexts   batchContexts // of the records
-	clock      int64         // wall clock when it was opened, in ms
+	clock      int64 // wall clock when it was opened, in ms
 	opened     time.Time
 	appendedAt time.Time // start of the last append attempt
 	memory     int64     // bytes of buffer memory
@@ -53,7 +51,6 @@ type producerBatch struct {
 	offered    bool      // Faults.Delay has seen it
 	hasCall    bool      // some entry has a call
 	tries      int
-	watched    bool         // watchNewBatches has seen it
 	flushes    []*syncCall  // calls that wait for the whole batch
 	slot       int64        // MaxInFlight slot; see sharesSlot
 	ticket     bound.Ticket // of records that have passed a bound; see holdTicket
@@ -85,13 +82,9 @@ func (b *producerBatch) expand() {
 }
 
 // add tracks a record whose bytes, if any, are already in the builder.
-func (b *producerBatch) add(ctx context.Context, e batchEntry) {
+func (b *producerBatch) add(e batchEntry) {
 	if b.count() == 0 {
 		b.acks, b.needsSync = e.acks, e.acks == AcksSynced
-	}
-	b.contexts.add(ctx, b.count())
-	if len(b.contexts.each) > 0 {
-		b.maxPlain = 0
 	}
 	if len(b.entries) == 0 && e.call == nil && e.sequence == 0 && e.encoded && !e.reported && e.ms == b.clock &&
 		e.acks == b.acks {
@@ -131,8 +124,8 @@ func (b *producerBatch) prune() error {
 	var others batch.Builder
 	others.Reset(make([]byte, 0, b.b.Len()))
 	it := b.b.Seal(batch.NoProducer()).Iter()
-	kept, ctxs := b.entries[:0], b.contexts.each[:0]
-	for i, e := range b.entries {
+	kept := b.entries[:0]
+	for _, e := range b.entries {
 		var r batch.Record
 		if e.encoded && !it.Next(&r) {
 			return it.Err()
@@ -144,13 +137,9 @@ func (b *producerBatch) prune() error {
 			others.Append(r.Timestamp, r.Key, r.Value, r.AppendHeaders(nil))
 		}
 		kept = append(kept, e)
-		if i < len(b.contexts.each) {
-			ctxs = append(ctxs, b.contexts.each[i])
-		}
 	}
 	clear(b.entries[len(kept):])
 	b.entries = kept
-	b.contexts.each = ctxs
 	b.b = others
 	b.dropped = 0
 	return nil
@@ -204,142 +193,24 @@ func (b *producerBatch) receipt(e *batchEntry, offset int64) Receipt {
 	return rec
 }
 
-// batchContexts holds the contexts of a batch's records. In most batches all records share one context, or none can be
-// cancelled.
-type batchContexts struct {
-	all        context.Context   // the shared context, if it can be cancelled
-	done       <-chan struct{}   // all.Done(), or nil
-	each       []context.Context // one per record, if they differ
-	watched    int               // each is watched up to here
-	allWatched bool              // all is being watched
-	stops      []func() bool     // cancel the batch's own watches
-}
-
-// add stores the context of the record at index n.
-func (c *batchContexts) add(ctx context.Context, n int) {
-	done := ctx.Done()
-	switch {
-	case n == 0 && done != nil:
-		c.all, c.done = ctx, done
-	case n > 0 && done != c.done && len(c.each) == 0:
-		for range n {
-			c.each = append(c.each, c.all)
-		}
-		c.each = append(c.each, ctx)
-	case len(c.each) > 0:
-		c.each = append(c.each, ctx)
-	}
-}
-
-// watch arranges for changed to be called when one of the per-record contexts ends.
-func (c *batchContexts) watch(changed func()) {
-	var last <-chan struct{}
-	for _, ctx := range c.each[c.watched:] {
-		if ctx != nil && ctx.Done() != last { // adjacent records often share one
-			if last = ctx.Done(); last != nil {
-				c.stops = append(c.stops, context.AfterFunc(ctx, changed))
-			}
-		}
-	}
-	c.watched = len(c.each)
-}
-
-func (c *batchContexts) unwatch() {
-	for _, stop := range c.stops {
-		stop()
-	}
-	clear(c.stops)
-	c.stops, c.watched = c.stops[:0], 0
-}
-
-// reset forgets the contexts, and keeps the memory.
-func (c *batchContexts) reset() {
-	clear(c.each)
-	*c = batchContexts{each: c.each[:0], stops: c.stops[:0]}
-}
-
-// dropCancelled fails the records whose contexts have ended.
+// dropCancelled fails the records of waiting calls whose contexts have ended. Such a call may not have noticed that yet.
 func (b *producerBatch) dropCancelled(p *producer) {
-	c := &b.contexts
-	if len(c.each) == 0 {
-		if c.done == nil || c.all.Err() == nil {
-			return
-		}
-		b.expand()
-		for i := range b.entries {
-			b.dropAsMissed(p, i, kafka.ContextError(c.all))
-		}
+	if !b.hasCall {
 		return
 	}
-	for i, ctx := range c.each {
-		if ctx != nil && ctx.Err() != nil {
-			c.each[i] = nil
-			b.dropAsMissed(p, i, kafka.ContextError(ctx))
+	for i := range b.entries {
+		if c := b.entries[i].call; c != nil && c.ctx.Err() != nil {
+			b.dropAsMissed(p, i, kafka.ContextError(c.ctx))
 		}
 	}
 }
 
-// contextWatch is one watch on a context, shared by the buffered batches of a partition.
-type contextWatch struct {
-	done <-chan struct{}
-	stop func() bool
-}
-
-// maxWatched limits the shared watches of a partition. Further ones belong to their batch.
-const maxWatched = 8
-
-// watchBatch arranges for the batch's records to fail when their contexts end. pp.mu is held.
-func (p *producer) watchBatch(pp *partitionProducer, b *producerBatch) {
-	c, a := &b.contexts, pp.mu.acc
-	changed := func() { p.onContextDone(pp) }
-	if c.watched < len(c.each) {
-		c.watch(changed)
-	}
-	if c.done == nil || c.allWatched || len(c.each) > 0 {
-		return
-	}
-	c.allWatched = true
-	for _, w := range a.watches {
-		if w.done == c.done {
-			return
+// keepUnreported leaves the error of a failed batch to Flush or Close, for each record without a callback.
+func (b *producerBatch) keepUnreported(p *producer) {
+	b.expand()
+	for i := range b.entries {
+		if e := &b.entries[i]; !e.reported {
+			p.keepUnreported(e, b.err)
 		}
-	}
-	stop := context.AfterFunc(c.all, changed)
-	if len(a.watches) < maxWatched {
-		a.watches = append(a.watches, contextWatch{c.done, stop})
-	} else {
-		c.stops = append(c.stops, stop)
-	}
-}
-
-// unwatch cancels the shared watches, once no batch is waiting.
-func (a *accumulator) unwatch() {
-	for _, w := range a.watches {
-		w.stop()
-	}
-	clear(a.watches)
-	a.watches = a.watches[:0]
-}
-
-// onContextDone fails the buffered records whose contexts have ended.
-func (p *producer) onContextDone(pp *partitionProducer) {
-	pp.mu.Lock()
-	defer pp.mu.Unlock()
-	pp.mu.acc.eachBuffered(func(b *producerBatch) { b.dropCancelled(p) })
-	p.dropMissed(pp)
-}
-
-// watchNewBatches watches the contexts of batches added since the last call.
-func (p *producer) watchNewBatches(pp *partitionProducer) {
-	a := pp.mu.acc
-	if a.open != nil {
-		p.watchBatch(pp, a.open)
-	}
-	for _, b := range slices.Backward(a.closed.all()) {
-		if b.watched {
-			return
-		}
-		b.watched = true
-		p.watchBatch(pp, b)
 	}
 }

@@ -215,8 +215,7 @@ func (p *producer) recycle(b *producerBatch) {
 	p.pool.free(b.memory)
 	clear(b.entries)
 	clear(b.plain)
-	b.contexts.reset()
-	*b = producerBatch{plain: b.plain[:0], entries: b.entries[:0], contexts: b.contexts}
+	*b = producerBatch{plain: b.plain[:0], entries: b.entries[:0]}
 	p.batches.Put(b)
 }
 
@@ -226,7 +225,23 @@ func (p *producer) reportRecord(e *batchEntry, rec Receipt, err error) {
 		e.call.resolve(int(e.index), rec, err)
 		return
 	}
-	if e.fn != nil || len(p.c.Interceptors) > 0 {
-		p.callbacks.enqueue(callback{fn: e.fn, rec: rec, err: err})
+	if err != nil {
+		p.keepUnreported(e, err)
+	}
+	p.queueCallback(e.fn, rec, err)
+}
+
+// queueCallback passes an outcome to the interceptors and to fn, which may be nil.
+func (p *producer) queueCallback(fn func(Receipt, error), rec Receipt, err error) {
+	if fn != nil || len(p.c.Interceptors) > 0 {
+		p.callbacks.enqueue(callback{fn: fn, rec: rec, err: err})
+	}
+}
+
+// keepUnreported leaves a record's failure to Flush or Close, unless a callback, a call or a transaction reports it, or its Acks asks
+// for no report.
+func (p *producer) keepUnreported(e *batchEntry, err error) {
+	if e.fn == nil && e.call == nil && e.acks != AcksNone && p.c.TransactionalID == "" {
+		p.unreported.Add(err)
 	}
 }

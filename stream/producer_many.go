@@ -37,21 +37,6 @@ func (p *producer) mayHandOver(pp *partitionProducer) bool {
 	return p.c.Linger == 0 && a.open != nil && !a.backingOff && p.needsPreparer(pp)
 }
 
-// handOver leaves the partition's full batches to a preparer. A caller of Produce usually appends those itself, and may end its context
-// afterwards. So their contexts no longer cancel them. pp.mu is held.
-func (p *producer) handOver(pp *partitionProducer) {
-	a := pp.mu.acc
-	for _, b := range a.closed.all() {
-		b.contexts.unwatch()
-		b.dropCancelled(p)
-		b.contexts.reset()
-	}
-	if !a.draining {
-		p.wakeSender(pp)
-	}
-	p.updateWatches(pp)
-}
-
 // prepareBuffered prepares those of some partitions that have buffered records, side by side, for a caller that is about to append them.
 // It leaves out those that a preparer has.
 func (p *producer) prepareBuffered(each func(visit func(*partitionProducer))) {

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
@@ -26,11 +28,12 @@ type partitionProducer struct {
 	reserved atomic.Pointer[bound.Set]
 	mu       struct {
 		sync.Mutex
-		acc    *accumulator // nil until a record is buffered
-		buf    []byte       // reused by appendDirect
-		missed missedSequences
-		stats  partitionStats
-		halted error // see client.WithHalt
+		acc        *accumulator // nil until a record is buffered
+		buf        []byte       // reused by appendDirect
+		missed     missedSequences
+		passedOver client.PassedOver
+		stats      partitionStats
+		halted     error // see client.WithHalt
 		// Owned by the appending goroutine.
 		log         *broker.LogHandle          // the log that the fields below refer to
 		sequence    int32                      // of the next batch
@@ -52,7 +55,6 @@ type accumulator struct {
 	draining     bool           // a goroutine is in drain, and checks for more work before it returns
 	appending    *producerBatch // the batch being appended now
 	drained      chan struct{}  // closed when draining ends; created by Close
-	watches      []contextWatch // contexts that are watched while batches wait
 	backingOff   bool           // waiting for the retry timer
 	acking       bool           // an acker is responsible for the batches in flight
 	senderQueued bool           // the partition is in the senders' queue
@@ -108,7 +110,7 @@ func (p *producer) bufferRecord(ctx context.Context, pp *partitionProducer, r *R
 // bufferLocked is bufferRecord with pp.mu held. It releases the lock while it waits.
 func (p *producer) bufferLocked(ctx context.Context, pp *partitionProducer, r *Record, e batchEntry) error {
 	e.acks = p.acks(r)
-	need, err := p.putAndDrain(ctx, pp, r, e, 0)
+	need, err := p.putAndDrain(pp, r, e, 0)
 	for need > 0 {
 		pp.mu.Unlock()
 		err = p.pool.acquire(ctx, need, p.c.MaxBlock, p.e.b.Wheel(), p.flushForMemory)
@@ -117,29 +119,28 @@ func (p *producer) bufferLocked(ctx context.Context, pp *partitionProducer, r *R
 			p.markMissed(pp, r, err)
 			break
 		}
-		need, err = p.putAndDrain(ctx, pp, r, e, need)
+		need, err = p.putAndDrain(pp, r, e, need)
 	}
 	return err
 }
 
-// acks returns the effective Acks of a record.
+// acks returns the effective Acks of a record, which may be nil.
 func (p *producer) acks(r *Record) Acks {
-	if r.Acks == AcksDefault {
+	if r == nil || r.Acks == AcksDefault {
 		return p.c.Acks
 	}
 	return r.Acks
 }
 
 // putFast is the fast path of put, and reports whether it added the record. It applies if the open batch takes short records, and
-// the record has no headers, timestamp or context of its own. It does not check the context. If that has ended, the record fails
-// together with the batch's other records, which share the context.
-func (p *producer) putFast(done <-chan struct{}, pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
+// the record has no headers or timestamp.
+func (p *producer) putFast(pp *partitionProducer, r *Record, fn func(Receipt, error)) bool {
 	a := pp.mu.acc
 	if a == nil || a.open == nil {
 		return false
 	}
 	b, topic := a.open, pp.p.Topic()
-	if len(b.plain) >= b.maxPlain || done != b.contexts.done || p.acks(r) != b.acks {
+	if len(b.plain) >= b.maxPlain || p.acks(r) != b.acks {
 		return false
 	}
 	if len(r.Headers) > 0 || !r.Timestamp.IsZero() || r.Sequence != 0 || (r.Key == nil && topic.Compacted()) {
@@ -158,16 +159,17 @@ func (p *producer) putFast(done <-chan struct{}, pp *partitionProducer, r *Recor
 
 // putAndDrain calls put and then sends any closed batches. The caller that fills a batch appends it: the bytes are in
 // its CPU cache, and no goroutine has to be woken.
-func (p *producer) putAndDrain(
-	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
-) (need int64, err error) {
-	if need, err = p.put(ctx, pp, r, e, held); err != nil {
+func (p *producer) putAndDrain(pp *partitionProducer, r *Record, e batchEntry, held int64) (need int64, err error) {
+	if need, err = p.put(pp, r, e, held); err != nil {
 		p.markMissed(pp, r, err)
 	}
 	switch a := pp.mu.acc; {
 	case a.closed.len() == 0:
 	case p.c.Compression == CompressionNone && e.call == nil && p.mayHandOver(pp):
-		p.handOver(pp)
+		if !a.draining {
+			p.wakeSender(pp)
+		}
+		p.updateDeadline(pp)
 	case p.c.Compression == CompressionNone:
 		p.drain(pp, inlineBatches)
 	case !a.draining: // compressing takes longer than filling the next batch, so a sender does it in parallel
@@ -179,11 +181,9 @@ func (p *producer) putAndDrain(
 // put adds a record to the open batch, opening one if necessary. held is buffer memory that the caller has acquired;
 // put passes it to the new batch or frees it. If need > 0, the caller must acquire that much and call again. pp.mu
 // is held.
-func (p *producer) put(
-	ctx context.Context, pp *partitionProducer, r *Record, e batchEntry, held int64,
-) (need int64, err error) {
+func (p *producer) put(pp *partitionProducer, r *Record, e batchEntry, held int64) (need int64, err error) {
 	a := p.accumulatorFor(pp)
-	headers, size, err := p.admit(ctx, pp, r, &e)
+	headers, size, err := p.admit(pp, r, &e)
 	b := a.open
 	if err == nil && b != nil && b.b.Count() > 0 && b.b.Len()+size > b.maxBytes && !p.growBatch(b, size) {
 		a.closeFull()
@@ -217,7 +217,10 @@ func (p *producer) put(
 	if e.encoded {
 		b.b.Append(e.ms, r.Key, r.Value, headers)
 	}
-	a.accepted = max(a.accepted, e.sequence)
+	if e.sequence > a.accepted {
+		pp.noteAccepted(a.accepted, e.sequence)
+		a.accepted = e.sequence
+	}
 	if e.acks == AcksNone {
 		b.epoch = p.e.b.Epoch()
 		p.reportRecord(&e, b.receipt(&e, -1), nil)
@@ -225,10 +228,7 @@ func (p *producer) put(
 		e.fn = nil
 		e.reported = true
 	}
-	b.add(ctx, e)
-	if a.backingOff || p.c.Linger > 0 {
-		p.watchBatch(pp, b)
-	}
+	b.add(e)
 	if b.b.Len() >= b.grownBytes || b.count() >= b.maxRecords {
 		a.closeFull()
 	}
@@ -236,14 +236,12 @@ func (p *producer) put(
 }
 
 // admit checks that a record can be buffered. It returns the headers to encode and an upper bound on the size.
-func (p *producer) admit(
-	ctx context.Context, pp *partitionProducer, r *Record, e *batchEntry,
-) (headers []Header, size int, err error) {
+func (p *producer) admit(pp *partitionProducer, r *Record, e *batchEntry) (headers []Header, size int, err error) {
 	if p.closed.Load() {
 		return nil, 0, kafka.ErrClosed
 	}
-	if err := ctx.Err(); err != nil {
-		return nil, 0, kafka.ContextError(ctx)
+	if e.call != nil && e.call.ctx.Err() != nil {
+		return nil, 0, kafka.ContextError(e.call.ctx)
 	}
 	if pp.p.Topic().Deleted() { // Flush may no longer reach the partitions of a deleted topic
 		return nil, 0, pp.p.DeletedError()
@@ -295,7 +293,7 @@ func (p *producer) validateRecord(pp *partitionProducer, r *Record, last int64) 
 		return headers, nil
 	}
 	if r.Sequence <= last {
-		return nil, errDuplicate
+		return nil, cmp.Or(pp.mu.passedOver.Check(pp.p.TopicPartition(), r.Sequence), errDuplicate)
 	}
 	if err := pp.mu.missed.checkOrder(r.Sequence, last); err != nil {
 		return nil, err

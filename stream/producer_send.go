@@ -25,7 +25,7 @@ const (
 func (p *producer) drain(pp *partitionProducer, limit int) {
 	a := pp.mu.acc
 	if a.draining {
-		p.updateWatches(pp)
+		p.updateDeadline(pp)
 		return
 	}
 	a.draining = true
@@ -47,7 +47,7 @@ func (p *producer) drain(pp *partitionProducer, limit int) {
 		close(a.drained)
 		a.drained = nil
 	}
-	p.updateWatches(pp)
+	p.updateDeadline(pp)
 }
 
 // readyBatches returns how many batches can be appended now. It closes the open batch if that is due.
@@ -89,7 +89,6 @@ func (a *accumulator) slotsInUse() int64 {
 // so that callers can keep filling batches. A named producer cannot: whether the next sequence is a duplicate or is
 // blocked depends on this batch's outcome.
 func (p *producer) appendBatch(pp *partitionProducer, b *producerBatch) {
-	b.contexts.unwatch()
 	b.dropCancelled(p)
 	b.appendedAt = time.Now()
 	if pp.mu.halted != nil {
@@ -317,8 +316,6 @@ func (p *producer) scheduleRetry(pp *partitionProducer, b *producerBatch, err er
 	b.err = err
 	a := pp.mu.acc
 	a.closed.pushFront(b)
-	b.contexts.allWatched = false
-	p.watchBatch(pp, b)
 	a.backingOff = true
 	p.e.b.Wheel().Schedule(&a.retry, min(client.RetryBackoff.After(b.tries), left))
 }
@@ -475,6 +472,9 @@ func (p *producer) acknowledge(b *producerBatch) {
 	}
 	b.err = p.failTxn(b.err)
 	b.pp.mu.stats.countOutcome(b)
+	if b.err != nil {
+		b.keepUnreported(p)
+	}
 	flushes := b.flushes
 	b.flushes = nil
 	if b.hasCall && b.onlyCalls() {
@@ -491,15 +491,10 @@ func (p *producer) acknowledge(b *producerBatch) {
 	}
 }
 
-// updateWatches keeps the delivery deadline and the context watches active while batches are waiting.
-func (p *producer) updateWatches(pp *partitionProducer) {
+// updateDeadline keeps the delivery deadline armed while batches are waiting.
+func (p *producer) updateDeadline(pp *partitionProducer) {
 	a := pp.mu.acc
 	waits := a.closed.len() > 0 || a.inflight.len() > 0 || ((a.draining || a.backingOff) && a.open != nil)
-	if waits {
-		p.watchNewBatches(pp)
-	} else if len(a.watches) > 0 && a.open == nil {
-		a.unwatch()
-	}
 	switch {
 	case waits && !a.deadlineArmed:
 		p.armDeadline(pp)
@@ -578,7 +573,6 @@ func (p *producer) failBuffered(
 			return
 		}
 		b := a.closed.pop()
-		b.contexts.unwatch()
 		p.finish(pp, b, why(b))
 	}
 }

@@ -103,6 +103,11 @@ func (m missedSequences) checkOrder(sequence, last int64) error {
 	return nil
 }
 
+// noteAccepted notes that a sequence follows last in the buffer or in the log. pp.mu is held.
+func (pp *partitionProducer) noteAccepted(last, sequence int64) {
+	pp.mu.passedOver.Accept(last, sequence, pp.p.Topic().PartitionCount())
+}
+
 // sequenceRange covers batches of a named producer that have no sequence gap between them.
 type sequenceRange struct {
 	first, last int64 // sequences

@@ -121,6 +121,9 @@ func (p *producer) appendDirect(
 	if err != nil {
 		return 0, err
 	}
+	if r.Sequence != 0 {
+		pp.noteAccepted(last, r.Sequence)
+	}
 	pp.mu.stats.countAppend(1, plain, a.bytes)
 	rec.LeaderEpoch = a.epoch
 	if a.time > 0 {
@@ -145,7 +148,7 @@ func durableFor(acks Acks, upto int64) int64 {
 // sendBuffered adds one record to those already buffered, flushes them and waits for it.
 func (p *producer) sendBuffered(ctx context.Context, pp *partitionProducer, r *Record, ticket bound.Ticket) (Receipt, error) {
 	out := make([]Result, 1)
-	c := newSyncCall(out)
+	c := newSyncCall(ctx, out)
 	if err := p.bufferRecord(ctx, pp, r, batchEntry{call: c}, ticket); err != nil {
 		return Receipt{}, p.rejectRecord(err)
 	}
@@ -221,7 +224,7 @@ func allFailed(rs []Record, out []Result, err error) []Result {
 
 func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([]Result, error) {
 	out = append(out[:0], make([]Result, len(rs))...)
-	c := newSyncCall(out)
+	c := newSyncCall(ctx, out)
 	var pps []*partitionProducer // the partitions used
 	var seen map[*partitionProducer]struct{}
 	for i := range rs {
@@ -274,7 +277,8 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 
 // syncCall tracks what a blocked caller waits for: the records of ProduceSync or ProduceAll, or the batches of Flush.
 type syncCall struct {
-	bounds bound.Scope // of ProduceAll
+	ctx    context.Context // its end fails the records that are still buffered; nil for Flush
+	bounds bound.Scope     // of ProduceAll
 
 	mu struct {
 		sync.Mutex
@@ -288,8 +292,8 @@ type syncCall struct {
 var errPending = errors.New("pending")
 
 // newSyncCall returns a call that collects its results in out.
-func newSyncCall(out []Result) *syncCall {
-	c := &syncCall{}
+func newSyncCall(ctx context.Context, out []Result) *syncCall {
+	c := &syncCall{ctx: ctx}
 	c.mu.out = out
 	c.mu.remaining = len(out)
 	for i := range out {

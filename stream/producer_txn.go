@@ -172,7 +172,7 @@ func (tx *transaction) unblockSends() {
 func (tx *transaction) Produce(ctx context.Context, r *Record, fn func(Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	if err := tx.beginSend(); err != nil {
-		tx.p.reportRecord(&batchEntry{fn: fn}, Receipt{}, err)
+		tx.p.queueCallback(fn, Receipt{}, err)
 		return
 	}
 	defer tx.endSend()

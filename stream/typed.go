@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 )
 
 // Codec turns values into bytes and back. It is used by several goroutines.
@@ -78,7 +79,7 @@ func notNil(b []byte) []byte {
 	return b
 }
 
-// Produce encodes r and calls Sender.Produce. An encoding error is passed to the callback like any other.
+// Produce encodes r and calls Sender.Produce. An encoding error is reported like any other failure of the record.
 func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V], callback func(Receipt, error)) {
 	ctx = usercode.OrBackground(ctx)
 	rec, err := p.encode(r)
@@ -86,14 +87,11 @@ func (p *TypedProducer[K, V]) Produce(ctx context.Context, r *TypedRecord[K, V],
 		p.s.Produce(ctx, &rec, callback)
 		return
 	}
-	// Produce with a cancelled context sends nothing, but runs the callback in order with the producer's others.
-	ended, cancel := context.WithCancel(ctx)
-	cancel()
-	p.s.Produce(ended, &Record{Topic: r.Topic, Partition: r.Partition}, func(Receipt, error) {
-		if callback != nil {
-			callback(Receipt{}, err)
-		}
-	})
+	report := callback
+	if callback != nil { // a user's own Sender sees only a cancelled context
+		report = func(Receipt, error) { callback(Receipt{}, err) }
+	}
+	p.s.Produce(client.WithRefusal(ctx, err), &Record{Topic: r.Topic, Partition: r.Partition, Acks: r.Acks}, report)
 }
 
 // ProduceSync encodes r and calls Sender.ProduceSync.

@@ -15,6 +15,8 @@
 //	callbacks.go      interceptors and callbacks that panic
 //	spans.go          where the records are on which something has failed
 //	notices.go        skipped records, for the logger, the metrics and Explain
+//	unreported.go     failed records that had no callback, for Flush and Close
+//	passed_over.go    the sequences that a named producer has left out
 //	partition.go      the warning of an ignored Record.Partition
 //
 // The public types stay in package stream, which imports this one. So the loops see records only through their drivers

@@ -277,7 +277,7 @@ func TestOverloadedProducerMakesProgress(t *testing.T) {
 				p.Produce(t.Context(), &r, nil)
 				time.Sleep(80 * time.Millisecond)
 			}
-			kit.Check(t, p.Flush(t.Context()))
+			kit.Is(t, p.Flush(t.Context()), stream.ErrTimeout)
 			requireShare(t, 0.7, int(p.Metrics().Bytes), slowest, start)
 		})
 	}

@@ -63,7 +63,7 @@ func TestFarNamedProducerReadsItsSequences(t *testing.T) {
 		kit.Eq(t, "the sequence", kit.Must(p.LastSequence(ctx, tp("t", 0)))(t), 1)
 
 		next := stream.Record{Topic: "t", Sequence: 2, Value: make([]byte, 200_000)}
-		p.Produce(ctx, &next, nil)
+		p.Produce(ctx, &next, func(stream.Receipt, error) {}) // it is sent again below
 		for before, _ := b.link.Traffic(); kit.Pause(ctx, 10*time.Millisecond); {
 			if up, _ := b.link.Traffic(); up > before+50_000 {
 				break

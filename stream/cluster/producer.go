@@ -39,6 +39,7 @@ type producer struct {
 	sharedID    sharedID    // unused with a session
 	topicChecks sync.Map    // leader → *topicCheck
 	callbacks   usercode.Queue
+	unreported  client.Unreported
 	compressors sync.Pool
 	ctx         context.Context // ends when Close gives up
 	cancel      context.CancelCauseFunc
@@ -149,7 +150,16 @@ func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(str
 	ctx = usercode.OrBackground(ctx)
 	e := entry{ctx: ctx, callback: callback}
 	if _, _, err := s.buffer(r, &e, nil); err != nil {
+		s.keepUnreported(&e, err)
 		s.producer.callbacks.Add(func() { s.producer.acknowledge(callback, stream.Result{Err: err}) })
+	}
+}
+
+// keepUnreported leaves a record's failure to Flush or Close, unless a callback, a call or a transaction reports it, or its Acks asks
+// for no report.
+func (s sender) keepUnreported(e *entry, err error) {
+	if e.callback == nil && !e.awaited && !e.noAck && s.txn == nil {
+		s.producer.unreported.Add(err)
 	}
 }
 
@@ -230,9 +240,15 @@ func (p *producer) awaitBatches(ctx context.Context) error {
 	return nil
 }
 
-// Flush waits for the outcomes of the buffered records, and then for their callbacks.
 func (p *producer) Flush(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	if err := p.flush(usercode.OrBackground(ctx)); err != nil {
+		return err
+	}
+	return p.unreported.Take()
+}
+
+// flush waits for the outcomes of the buffered records, and then for their callbacks.
+func (p *producer) flush(ctx context.Context) error {
 	if p.callbacks.IsCurrent() {
 		return errInCallback
 	}
@@ -277,7 +293,7 @@ func (p *producer) Close(ctx context.Context) error {
 	if !usercode.Await(ctx, p.callbacks.Done()) {
 		err = errors.Join(err, fmt.Errorf("%w: %w", kafka.ErrClosed, usercode.ErrBlocked))
 	}
-	return err
+	return errors.Join(err, p.unreported.Take())
 }
 
 // shutDown gives every record its outcome, and aborts txn, which may be nil. It waits for no callback.

@@ -71,12 +71,15 @@ func (e *entry) receipt(tp stream.TopicPartition) stream.Receipt {
 	return r
 }
 
-// unlessCanceled is the filter that fails records whose context has ended.
+// isCanceled reports whether the record belongs to a waiting call whose context has ended.
+func (e *entry) isCanceled() bool { return e.awaited && !e.detached && e.ctx.Err() != nil }
+
+// unlessCanceled is the filter that fails such records.
 func unlessCanceled(e *entry) (keep bool, err error) {
-	if e.detached || e.ctx.Err() == nil {
-		return true, nil
+	if e.isCanceled() {
+		return false, kafka.ContextError(e.ctx)
 	}
-	return false, kafka.ContextError(e.ctx)
+	return true, nil
 }
 
 // filter takes records out of a sealed batch, and may be called again. Those without an error are duplicates.
@@ -212,8 +215,8 @@ func (p *producer) runCallbacks(b *producerBatch, next int) {
 	}
 }
 
-// countFailures counts the failed records of a batch, and lets them block later sequences or the commit of their
-// transaction; p.mu is held.
+// countFailures counts the failed records of a batch, keeps those without a callback for Flush, and lets them block later sequences or
+// the commit of their transaction; p.mu is held.
 func (p *producer) countFailures(b *producerBatch) {
 	for i := range b.entries {
 		err := b.result(i).Err
@@ -221,6 +224,9 @@ func (p *producer) countFailures(b *producerBatch) {
 			continue
 		}
 		p.countFailure(err)
+		if p.config.TransactionalID == "" { // the transactions of a named producer are not the caller's
+			p.keepUnreported(&b.entries[i], err)
+		}
 		if p.sequences != nil && b.dropped[i] == nil { // deduplicate has recorded the others, which may be resent by now
 			p.sequences.recordFailed(b.topicPartition(), b.entries[i].sequence, err)
 		} else if p.sequences == nil && b.txn != nil {

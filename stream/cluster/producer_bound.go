@@ -116,8 +116,7 @@ func (d *delivery) awaitRoom(ctx context.Context, full error) error {
 	p.setHold(b.partition, hold{full: full, isRetrying: true})
 	before := b.builder.Count()
 	b.filter(func(e *entry) (keep bool, err error) {
-		keep, _ = unlessCanceled(e)
-		return keep, bound.AfterWait(e.ctx, full)
+		return !e.isCanceled(), bound.AfterWait(e.ctx, full)
 	})
 	if b.builder.Count() < before {
 		d.data = nil

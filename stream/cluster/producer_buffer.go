@@ -37,7 +37,8 @@ type partitionProducer struct {
 	writtenAt time.Time // see delivery.withTimeout
 	// These are for sending several requests at a time; see producer_window.go.
 	acknowledgedAt time.Time
-	hasDoubts      bool // an attempt has failed, and batches that were sent behind it may be written
+	endOffset      int64 // after the last acknowledged batch
+	hasDoubts      bool  // an attempt has failed, and batches that were sent behind it may be written
 }
 
 // pendingRecord is a record on its way into a batch.
@@ -64,6 +65,7 @@ func (s sender) buffer(
 
 	// Interceptors, the partitioner and a request for metadata may be slow, so they come before the lock.
 	r := pendingRecord{now: time.Now(), missing: missing}
+	e.noAck = p.config.Acks == stream.AcksNone
 	err = errNilRecord
 	if record != nil {
 		r.Record = p.interceptSend(record)
@@ -78,7 +80,7 @@ func (s sender) buffer(
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err = cmp.Or(s.checkOpen(), err); err == nil {
-		err = s.awaitMemory(e.ctx, r.size+batch.HeaderSize)
+		err = s.awaitMemory(e, r.size+batch.HeaderSize)
 	}
 
 	// A refused record counts like one that failed later: its transaction cannot commit, and higher sequences are
@@ -145,6 +147,9 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	e.sequence = r.Sequence
 	e.timestamp = now
 	e.noAck = cmp.Or(r.Acks, p.config.Acks) == stream.AcksNone
+	if err := client.Refusal(e.ctx); err != nil {
+		return err
+	}
 	if !r.Timestamp.IsZero() {
 		e.timestamp = kafka.Millis(r.Timestamp)
 	}
@@ -265,16 +270,17 @@ func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTop
 }
 
 // awaitMemory waits until size bytes fit into the buffer, or it is empty. p.mu is held, and released meanwhile.
-func (s sender) awaitMemory(ctx context.Context, size int) error {
-	p := s.producer
+func (s sender) awaitMemory(e *entry, size int) error {
+	p, ctx := s.producer, e.ctx
 	m := &s.producer.mu.metrics
 	var waited time.Duration
 	for first := true; ; first = false {
+		fits := m.BufferBytes == 0 || m.BufferBytes+int64(size) <= p.config.BufferMemory
 		switch {
+		case fits && !e.isCanceled():
+			return nil
 		case ctx.Err() != nil:
 			return kafka.ContextError(ctx)
-		case m.BufferBytes == 0 || m.BufferBytes+int64(size) <= p.config.BufferMemory:
-			return nil
 		}
 
 		// Only batches that are sent free memory. A callback never waits, because it would hold up the other callbacks.

@@ -127,5 +127,6 @@ func TestFenceWithoutACallerIsLogged(t *testing.T) {
 		producers[1].Produce(t.Context(), &stream.Record{Topic: "t", Sequence: 9}, nil)
 		kit.Advance(time.Second)
 		kit.Eq(t, "messages", strings.Count(log.String(), "cannot write batch"), 1)
+		kit.Is(t, producers[1].Flush(t.Context()), stream.ErrFenced)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/gauge"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,11 +28,12 @@ const (
 type sequences struct {
 	producer *producer
 
-	busy      chans.Mutex                              // held during a round; guards the next four fields
-	last      map[stream.TopicPartition]storedSequence // nil: must be loaded
-	failed    *transaction                             // of a round that may not have ended
-	sequences partitionProducer
-	slowRead  *sequenceRead // see beginRead
+	busy       chans.Mutex                              // held during a round; guards the next five fields
+	last       map[stream.TopicPartition]storedSequence // nil: must be loaded
+	failed     *transaction                             // of a round that may not have ended
+	sequences  partitionProducer
+	slowRead   *sequenceRead // see beginRead
+	passedOver map[stream.TopicPartition]*client.PassedOver
 
 	// The producer's lock guards these.
 	queue      []*portion
@@ -62,7 +64,7 @@ type gap struct {
 func newSequences(p *producer) *sequences {
 	return &sequences{
 		producer: p, roundBytes: untriedPortionBytes, busy: make(chans.Mutex, 1), gaps: map[stream.TopicPartition]*gap{},
-		sequences: partitionProducer{tp: partition(sequencesTopic, 0)},
+		sequences: partitionProducer{tp: partition(sequencesTopic, 0)}, passedOver: map[stream.TopicPartition]*client.PassedOver{},
 	}
 }
 
@@ -293,6 +295,10 @@ func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.T
 		topic, missing := m[tp.Topic], m.check(tp)
 		stored := s.last[tp].in(topic)
 		last := max(stored, next[tp].sequence)
+		if s.passedOver[tp] == nil {
+			s.passedOver[tp] = new(client.PassedOver)
+		}
+		passedOver := s.passedOver[tp]
 		b.filter(func(e *entry) (bool, error) {
 			_, err := unlessCanceled(e)
 			if err = cmp.Or(missing, err); err == nil && e.sequence > 0 {
@@ -303,10 +309,15 @@ func (s *sequences) deduplicate(round []*producerBatch, m metadata) map[stream.T
 				return false, err
 			}
 
-			// Records without a sequence are never duplicates.
-			keep := e.sequence == 0 || e.sequence > last
-			last = max(last, e.sequence)
-			return keep, nil
+			switch {
+			case e.sequence == 0: // such a record is never a duplicate
+			case e.sequence <= last:
+				return false, passedOver.Check(tp, e.sequence)
+			default:
+				passedOver.Accept(last, e.sequence, len(topic.leaders))
+				last = e.sequence
+			}
+			return true, nil
 		})
 		if last > stored {
 			next[tp] = storedSequence{topic.id, last}

@@ -387,14 +387,14 @@ func (t *transaction) Commit(ctx context.Context) error {
 	if err := t.locked(t.checkCommittable); err != nil {
 		return err
 	}
-	if err := t.producer.Flush(ctx); err != nil { // callbacks may add records
+	if err := t.producer.flush(ctx); err != nil { // callbacks may add records
 		return err
 	}
 
 	t.producer.mu.Lock()
 	t.ending = true
 	t.producer.mu.Unlock()
-	if err := t.producer.Flush(ctx); err != nil {
+	if err := t.producer.flush(ctx); err != nil {
 		return err
 	}
 	return t.coordinate(ctx, func(*txnSession) error {

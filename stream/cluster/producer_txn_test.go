@@ -212,15 +212,16 @@ func TestMemberWaitsForTransaction(t *testing.T) {
 	})
 }
 
-// A transaction cannot commit without a record whose context has ended in the buffer.
-func TestCanceledRecordFailsTransaction(t *testing.T) {
+// A transaction commits a record whose context has ended in the buffer.
+func TestTransactionOutlivesTheContextOfProduce(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 1)
 		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "tx", Linger: time.Hour}))
 		ctx, cancel := context.WithCancel(t.Context())
 		tx.Produce(ctx, &stream.Record{Topic: "t"}, nil)
 		cancel()
-		kit.ErrorOf(t, "Commit", tx.Commit(t.Context()), stream.ErrTxnAborted)
+		kit.Check(t, tx.Commit(t.Context()))
+		kit.Eq(t, "records", len(gather(t, newConsumer(t, c, stream.ConsumerConfig{Topics: []string{"t"}, Reset: stream.ResetEarliest}), 1)), 1)
 	})
 }
 

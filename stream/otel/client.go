@@ -3,6 +3,7 @@ package otel
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
@@ -40,6 +41,7 @@ type Client struct {
 	system       attribute.KeyValue
 	keys         bool
 	placeholders *placeholders // may be nil
+	unreported   unreported
 }
 
 var _ stream.Client = (*Client)(nil)
@@ -91,7 +93,7 @@ func (c *Client) Jobs(queue string) *stream.Jobs { return stream.JobsOf(c.inner,
 func (c *Client) Metrics() stream.Metrics { return c.inner.Metrics() }
 
 // Close closes the wrapped client. It does not flush or stop the providers.
-func (c *Client) Close() error { return c.inner.Close() }
+func (c *Client) Close() error { return errors.Join(c.inner.Close(), c.unreported.takeAll()) }
 
 // orBackground keeps stream.Client's promise about nil contexts.
 func orBackground(ctx context.Context) context.Context {

@@ -1,7 +1,9 @@
 package otel
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
@@ -18,7 +20,7 @@ func (c *Client) NewProducer(ctx context.Context, config stream.ProducerConfig) 
 	if err != nil {
 		return nil, err
 	}
-	p := &producer{Producer: inner, operations: c.newProducerOperations()}
+	p := &producer{Producer: inner, operations: c.newProducerOperations(), acks: config.Acks, unreported: &c.unreported}
 	if isState(config.TransactionalID) {
 		return c.newStateProducer(p, config.TransactionalID), nil
 	}
@@ -42,10 +44,27 @@ func (c *Client) newProducerOperations() *producerOperations {
 type producer struct {
 	stream.Producer
 	operations *producerOperations
+	acks       stream.Acks
+	unreported *unreported // the client's
 }
 
 func (p *producer) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
-	p.operations.send.produce(ctx, p.Producer, r, callback)
+	var owner *producer
+	if callback == nil && r != nil && cmp.Or(r.Acks, p.acks) != stream.AcksNone {
+		owner = p
+	}
+	p.operations.send.produce(ctx, p.Producer, r, callback, owner)
+}
+
+func (p *producer) Flush(ctx context.Context) error {
+	if err := p.Producer.Flush(ctx); err != nil {
+		return err
+	}
+	return p.unreported.take(p)
+}
+
+func (p *producer) Close(ctx context.Context) error {
+	return errors.Join(p.Producer.Close(ctx), p.unreported.take(p))
 }
 
 func (p *producer) ProduceSync(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
@@ -70,7 +89,7 @@ type transaction struct {
 }
 
 func (t *transaction) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
-	t.operations.send.produce(ctx, t.Txn, r, callback)
+	t.operations.send.produce(ctx, t.Txn, r, callback, nil)
 }
 
 func (t *transaction) ProduceSync(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
@@ -106,8 +125,9 @@ func (s sending) hasNothingToDo(ctx context.Context) bool {
 	return s.client.placeholders.areInUse() && !trace.SpanContextFromContext(ctx).IsValid()
 }
 
+// produce leaves a failure that only the span has got to the Flush or Close of owner, unless that is nil.
 func (s sending) produce(
-	ctx context.Context, to stream.Sender, r *stream.Record, callback func(stream.Receipt, error),
+	ctx context.Context, to stream.Sender, r *stream.Record, callback func(stream.Receipt, error), owner *producer,
 ) {
 	ctx = orBackground(ctx)
 	if r == nil || s.hasNothingToDo(ctx) {
@@ -125,6 +145,8 @@ func (s sending) produce(
 		s.finish(ctx, call, receipt, err)
 		if callback != nil {
 			callback(receipt, err)
+		} else if err != nil && owner != nil {
+			owner.unreported.add(owner, err)
 		}
 	})
 }

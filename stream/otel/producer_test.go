@@ -161,3 +161,21 @@ func TestProduceAllWithoutResults(t *testing.T) {
 		}
 	})
 }
+
+// The callback that ends a span does not count as the program's.
+func TestFailureWithoutACallbackIsReturned(t *testing.T) {
+	run(t, func(t *testing.T, r *rig) {
+		ctx, _ := r.request()
+		p := r.producer()
+		p.Produce(ctx, &stream.Record{Topic: "missing"}, func(stream.Receipt, error) {})
+		p.Produce(ctx, &stream.Record{Topic: "missing", Acks: stream.AcksNone}, nil)
+		kit.Check(t, p.Flush(ctx))
+		for _, report := range []func(context.Context) error{p.Flush, p.Close} {
+			p.Produce(ctx, &stream.Record{Topic: "missing"}, nil)
+			kit.Is(t, report(ctx), stream.ErrUnknownTopic)
+			kit.Check(t, report(ctx))
+		}
+		r.producer().Produce(ctx, &stream.Record{Topic: "missing"}, nil)
+		kit.Is(t, r.Close(), stream.ErrUnknownTopic)
+	})
+}

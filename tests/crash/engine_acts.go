@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/runnelmq/runnel/stream"
@@ -237,6 +238,13 @@ func (h *engineHistory) produceNamed(ctx context.Context, tp stream.TopicPartiti
 		if chance(h.r, 0.2) && last > 0 {
 			s := sentRecord{Name: name, Sequence: 1 + h.r.Int64N(last), Key: []byte("k")}
 			rc, err := p.ProduceSync(ctx, s.record(tp, acks))
+			now := h.model()
+			wasSent := slices.ContainsFunc(now.part(tp).Sent, func(o sentRecord) bool {
+				return o.Name == name && o.Sequence == s.Sequence
+			})
+			if !wasSent && errors.Is(err, stream.ErrInvalidRecord) { // this instance of the producer has passed over it
+				continue
+			}
 			if err != nil || !rc.Duplicate {
 				return fmt.Errorf("C1: sequence %d of %s in %v, which is at %d, got %+v, error %v",
 					s.Sequence, name, tp, last, rc, err)

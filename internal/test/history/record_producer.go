@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +46,8 @@ type sender struct {
 	session *Session
 	config  *stream.ProducerConfig // identifies the producer
 	txn     *transaction           // nil for a producer
+	// unreported stands in for that of the producer, to which every record of a sender has a callback.
+	unreported client.Unreported
 }
 
 // begin notes that a call sends rs. The sends of a stopped session stay out of the history.
@@ -91,10 +94,13 @@ func (p *sender) end(s *send, r stream.Receipt, err error) {
 
 func (p *sender) Produce(ctx context.Context, r *stream.Record, callback func(stream.Receipt, error)) {
 	s := p.begin("Produce", *r)[0]
+	isForFlush := p.txn == nil && cmp.Or(r.Acks, p.config.Acks) != stream.AcksNone
 	p.inner.Produce(p.session.expire(ctx), r, func(r stream.Receipt, err error) {
 		p.end(s, r, err)
 		if callback != nil {
 			callback(r, err)
+		} else if err != nil && isForFlush {
+			p.unreported.Add(err)
 		}
 	})
 	p.session.noteAlive(func(now tick) { s.returned = min(s.returned, now) })
@@ -136,10 +142,15 @@ func (s *Session) NewProducer(ctx context.Context, c stream.ProducerConfig) (str
 
 func (p *producer) Flush(ctx context.Context) error {
 	p.session.onCall()
-	return p.Producer.Flush(p.session.expire(ctx))
+	if err := p.Producer.Flush(p.session.expire(ctx)); err != nil {
+		return err
+	}
+	return p.unreported.Take()
 }
 
-func (p *producer) Close(ctx context.Context) error { return p.Producer.Close(p.session.expire(ctx)) }
+func (p *producer) Close(ctx context.Context) error {
+	return errors.Join(p.Producer.Close(p.session.expire(ctx)), p.unreported.Take())
+}
 
 func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {
 	p.session.onCall()

@@ -101,15 +101,18 @@ func TestMetricsCountAFailedRecordOnce(t *testing.T) {
 		defer release()
 		ctx, cancel := context.WithCancel(t.Context())
 		// The first record is in flight. The other two wait in one batch.
-		for _, ctx := range []context.Context{t.Context(), ctx, t.Context()} {
-			p.Produce(ctx, &stream.Record{Topic: "a"}, nil)
+		for range 2 {
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
 			synctest.Wait()
 		}
+		go func() { _, _ = p.ProduceSync(ctx, &stream.Record{Topic: "a"}) }()
+		synctest.Wait()
 		cancel()
 		synctest.Wait()
 		kit.Eq(t, "failed records after one was cancelled", p.Metrics().Failed, 1)
 		time.Sleep(2 * time.Minute)
 		kit.Eq(t, "failed records after the other two timed out", p.Metrics().Failed, 3)
+		kit.Says(t, p.Flush(t.Context()), stream.ErrTimeout, "2 records")
 	})
 }
 

@@ -235,12 +235,10 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 		release := d.Hang()
 		defer release()
 		inner, outer := newAnswers(t), newAnswers(t)
-		// Record 0 is refused as soon as its ctx ends, while the buffer is full.
-		ctx, cancel := context.WithCancel(t.Context())
 		background, stop := context.WithCancel(t.Context())
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: make([]byte, 400)}, nil) // in flight
 		synctest.Wait()
-		p.Produce(ctx, &stream.Record{Topic: "a"}, func(rec stream.Receipt, err error) {
+		produceMore := func(rec stream.Receipt, err error) {
 			begin := time.Now()
 			for i := range 3 {
 				p.Produce(context.Background(), &stream.Record{Topic: "a", Partition: 1, Value: make([]byte, wholeValue)},
@@ -250,7 +248,7 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 				t.Errorf("Produce in a promise took %v", took)
 			}
 			outer.promise(0)(rec, err)
-		})
+		}
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for background.Err() == nil {
@@ -258,8 +256,8 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 			}
 		})
 		time.Sleep(time.Second)
-		cancel()
-		kit.Is(t, outer.next().err, context.Canceled)
+		p.Produce(t.Context(), &stream.Record{Topic: "missing"}, produceMore) // it is refused while the buffer is full
+		kit.Is(t, outer.next().err, stream.ErrUnknownTopic)
 		for i, got := range inner.some(3) {
 			kit.Is(t, got.err, stream.ErrBufferFull)
 			kit.Eq(t, "order", got.n, i)
@@ -268,6 +266,7 @@ func TestCallbackThatProducesDoesNotWaitForMemory(t *testing.T) {
 		stop()
 		wg.Wait()
 		release()
+		kit.Is(t, p.Flush(t.Context()), context.Canceled) // of the call that was waiting
 		everythingFits(t, p)
 	})
 }

@@ -232,11 +232,6 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 		for _, name := range []string{"", "n"} {
 			t.Run(how.name+" "+name, func(t *testing.T) {
 				onFullBuffer(t, name, func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
-					release()
-					if how.want == stream.ErrBufferFull {
-						how.ctx, how.want = refusals()[0].ctx, context.Canceled // there is room now
-					}
-					kit.Check(t, p.Flush(t.Context()))
 					begin := time.Now()
 					ran := false
 					p.Produce(how.ctx, &stream.Record{Topic: "a", Value: make([]byte, how.size)}, func(_ stream.Receipt, err error) {
@@ -244,6 +239,7 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 						ran = true
 						kit.Is(t, err, how.want)
 					})
+					release()
 					kit.Check(t, p.Flush(t.Context()))
 					kit.Eq(t, "Flush waited", time.Since(begin), time.Second)
 					kit.Eq(t, "ran", ran, true)
@@ -253,24 +249,21 @@ func TestFlushWaitsForTheCallbacksOfRefusedRecords(t *testing.T) {
 	}
 }
 
-// Flush waits for the callbacks of records cancelled in the buffer, and of records blocked by a failed sequence.
-func TestFlushWaitsForTheCallbacksOfCancelledRecords(t *testing.T) {
+// Flush waits for the callbacks of records that are blocked by a failed sequence.
+func TestFlushWaitsForTheCallbacksOfBlockedRecords(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Minute})
-		ctx, cancel := context.WithCancel(t.Context())
 		ran := 0
 		slow := func(stream.Receipt, error) { time.Sleep(time.Second); ran++ }
-		p.Produce(ctx, &stream.Record{Topic: "a", Sequence: 1}, slow)
+		failSequence(t, p, 1)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2}, slow)
-		time.Sleep(time.Second)
-		cancel()
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 3}, slow)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, slow)
 		kit.Check(t, p.Flush(t.Context()))
-		kit.Eq(t, "promises", ran, 4)
+		kit.Eq(t, "promises", ran, 3)
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 4}, slow)
 		kit.Check(t, p.Flush(t.Context()))
-		kit.Eq(t, "promises", ran, 5)
+		kit.Eq(t, "promises", ran, 4)
 		kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), 1)
 	})
 }

@@ -131,6 +131,9 @@ func TestInterceptorsHearOfEveryOutcome(t *testing.T) {
 				{"acks that are none", t.Context(), stream.Record{Topic: "a", Acks: 9}, "error"},
 				{"closed", t.Context(), stream.Record{Topic: "a"}, "error"},
 			} {
+				if tc.ctx == ended && verb == "Produce" {
+					continue // it does not have to wait
+				}
 				if tc.what == "closed" {
 					kit.Check(t, p.Close(t.Context()))
 				}

@@ -148,51 +148,7 @@ func TestRecordLargerThanABatchDoesNotLinger(t *testing.T) {
 	}
 }
 
-// A lingering record whose context ends fails immediately and is not sent. The rest of its batch is sent on time.
-func TestCancelledRecordOfALingeringBatch(t *testing.T) {
-	cause := errors.New("the cause")
-	rig.OnSlowDisk(t, 2, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
-		p := rig.NewProducer(t, eng, stream.ProducerConfig{
-			Linger: time.Hour, DeliveryTimeout: 2 * time.Hour, Partitioner: stream.ManualPartitioner(),
-		})
-		for _, which := range [][]int{{0}, {4}, {9}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, {3, 5}} {
-			a := newAnswers(t)
-			ctx, cancel := context.WithCancelCause(t.Context())
-			end := rig.EndOf(t, eng, rig.TP("a", 0))
-			for i := range 10 {
-				c := t.Context()
-				for _, w := range which {
-					if w == i {
-						c = ctx
-					}
-				}
-				p.Produce(c, &stream.Record{Topic: "a", Value: fmt.Append(nil, i)}, a.promise(i))
-			}
-			time.Sleep(time.Minute)
-			a.none("lingering")
-			cancel(cause)
-			synctest.Wait()
-			kit.Eq(t, "answers at once", len(a.list), len(which))
-			for _, got := range a.some(len(which)) {
-				kit.Is(t, got.err, context.Canceled)
-				if errors.Is(got.err, stream.ErrOutcomeUnknown) {
-					t.Fatal(got.err)
-				}
-				kit.Eq(t, "answered after", got.at, time.Minute)
-			}
-			for i, got := range a.some(10 - len(which)) {
-				kit.Check(t, got.err)
-				kit.Eq(t, "answered after", got.at, time.Hour)
-				kit.Eq(t, "offset", got.rec.Offset, end+int64(i))
-			}
-			kit.Check(t, p.Flush(t.Context()))
-			kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), end+int64(10-len(which)))
-			kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t) // nothing remains
-		}
-	})
-}
-
-// A deadline fails a lingering record exactly on time, like a cancellation.
+// A lingering record outlives the deadline of its Produce, and is sent on time.
 func TestDeadlineOfALingeringRecord(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{Linger: time.Hour})
@@ -201,11 +157,9 @@ func TestDeadlineOfALingeringRecord(t *testing.T) {
 		defer cancel()
 		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(0))
 		got := a.next()
-		kit.Is(t, got.err, context.DeadlineExceeded)
-		kit.Eq(t, "unknown", errors.Is(got.err, stream.ErrOutcomeUnknown), false)
-		kit.Eq(t, "answered after", got.at, 17*time.Second)
-		time.Sleep(2 * time.Hour)
-		kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), 0)
+		kit.Check(t, got.err)
+		kit.Eq(t, "answered after", got.at, time.Hour)
+		kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), 1)
 	})
 }
 
@@ -315,7 +269,8 @@ func TestBatchOfOneRecordIsFull(t *testing.T) {
 	})
 }
 
-// A cancelled record fails immediately, even while the in-flight window is full (F1).
+// The record of a waiting call fails as soon as its context ends, even while the in-flight window is full. The rest of its batch
+// is written (F1).
 func TestCancelledAfterTheWindow(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{MaxInFlight: 1})
@@ -325,42 +280,18 @@ func TestCancelledAfterTheWindow(t *testing.T) {
 		a := newAnswers(t)
 		p.Produce(t.Context(), &stream.Record{Topic: "a"}, a.promise(0))
 		synctest.Wait()
-		ctx, cancel := context.WithCancel(t.Context())
-		p.Produce(ctx, &stream.Record{Topic: "a"}, a.promise(1))
-		synctest.Wait()
-		cancel()
-		synctest.Wait()
-		kit.Eq(t, "answers", len(a.list), 1)
-		kit.Is(t, a.next().err, context.Canceled)
-	})
-}
-
-// A record whose context has ended is not written, even if it joins an open batch. Its neighbours with other contexts
-// are.
-func TestEndedContextInAnOpenBatch(t *testing.T) {
-	rig.OnSlowDisk(t, 1, func(t *testing.T, _ *rig.SlowDisk, eng *stream.Engine) {
-		p := rig.NewProducer(t, eng, stream.ProducerConfig{Linger: time.Minute})
-		failed := map[string]bool{}
-		produce := func(ctx context.Context, value string) {
-			p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte(value)}, func(_ stream.Receipt, err error) {
-				if errors.Is(err, context.Canceled) {
-					failed[value] = true
-				}
-			})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("before")}, a.promise(1))
+		_, err := p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("cancelled")})
+		kit.Is(t, err, context.DeadlineExceeded)
+		kit.Eq(t, "unknown", errors.Is(err, stream.ErrOutcomeUnknown), false)
+		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("after")}, a.promise(2))
+		release()
+		for i, got := range a.some(3) {
+			kit.Check(t, got.err)
+			kit.Eq(t, "offset", got.rec.Offset, int64(i+1))
 		}
-		shared, cancel := context.WithCancel(t.Context())
-		produce(shared, "before")
-		cancel()
-		produce(shared, "after")
-		kit.Check(t, p.Flush(t.Context()))
-
-		mixed, cancel := context.WithCancel(t.Context())
-		produce(mixed, "first")
-		produce(t.Context(), "other")
-		produce(mixed, "third")
-		cancel()
-		kit.Check(t, p.Flush(t.Context()))
-		kit.Eq(t, "failed", failed, map[string]bool{"before": true, "after": true, "first": true, "third": true})
-		kit.Eq(t, "written", rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0))), []string{"other"})
+		kit.Eq(t, "written", rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0)))[2:], []string{"before", "after"})
 	})
 }

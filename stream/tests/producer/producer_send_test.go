@@ -137,7 +137,8 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Value: []byte("0")}, a.promise(0))
 		synctest.Wait()
 		ctx, cancel := context.WithCancel(t.Context())
-		p.Produce(ctx, &stream.Record{Topic: "a", Value: []byte("cancelled")}, a.promise(1))
+		go func() { a.promise(1)(p.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("cancelled")})) }()
+		synctest.Wait()
 		ends := make(chan error, 2)
 		go func() {
 			rec, err := p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Value: []byte("1")})

@@ -75,7 +75,7 @@ func TestNamedProducerFindsDuplicatesWithinOneCall(t *testing.T) {
 		rig.Create(t, eng, "a", 1)
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", BatchSize: 200})
 		var rs []stream.Record
-		for _, s := range []int64{1, 1, 3, 2, 0, 3, 4, 0, 4, 10, 9, 11} {
+		for _, s := range []int64{1, 1, 3, 1, 0, 3, 4, 0, 4, 10, 4, 11} {
 			rs = append(rs, stream.Record{Topic: "a", Sequence: s, Value: []byte(strconv.FormatInt(s, 10))})
 		}
 		out := kit.Must(p.ProduceAll(t.Context(), rs, nil))(t)
@@ -407,10 +407,7 @@ type refusal struct {
 }
 
 func refusals() []refusal {
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
 	return []refusal{
-		{"ended ctx", ended, 10, context.Canceled},
 		{"too large", context.Background(), 50_000, stream.ErrRecordTooLarge},
 		{"full buffer", context.Background(), wholeValue, stream.ErrBufferFull},
 	}
@@ -443,10 +440,6 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 		}
 		t.Run(how.name, func(t *testing.T) {
 			onFullBuffer(t, "n", func(t *testing.T, eng *stream.Engine, p stream.Producer, release func()) {
-				if how.want != stream.ErrBufferFull {
-					release()
-					kit.Check(t, p.Flush(t.Context()))
-				}
 				a := newAnswers(t)
 				p.Produce(how.ctx, &stream.Record{Topic: "a", Sequence: 1, Value: make([]byte, how.size)}, a.promise(1))
 				p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
@@ -467,34 +460,34 @@ func TestRefusedSequenceHoldsBackThoseBehindIt(t *testing.T) {
 	}
 }
 
+// failSequence makes a record with a sequence fail in the topic "a", by a context that has ended.
+func failSequence(t *testing.T, p stream.Producer, sequence int64) {
+	t.Helper()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := p.ProduceSync(ended, &stream.Record{Topic: "a", Sequence: sequence})
+	kit.Is(t, err, context.Canceled)
+}
+
 // Resending a sequence unblocks later ones, but only up to the next one that has failed (C1).
 func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
 	for _, linger := range []time.Duration{0, time.Second} {
 		for name, produce := range rig.Verbs {
 			t.Run(fmt.Sprint(name, linger), func(t *testing.T) {
 				rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 					p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: linger})
 					a := newAnswers(t)
-					send := func(ctx context.Context, s int) {
-						p.Produce(ctx, &stream.Record{Topic: "a", Sequence: int64(s), Value: fmt.Append(nil, s)}, a.promise(s))
+					send := func(s int) {
+						p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: int64(s), Value: fmt.Append(nil, s)}, a.promise(s))
 					}
-					send(ended, 1)
-					send(t.Context(), 2)
+					failSequence(t, p, 1)
+					send(2)
 					kit.Is(t, a.next().err, context.Canceled)
-					kit.Is(t, a.next().err, context.Canceled)
-					send(t.Context(), 1)
-					send(ended, 2)
+					send(1)
+					failSequence(t, p, 2)
 					_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 3, Value: []byte("3")})
 					kit.Check(t, p.Flush(t.Context()))
-					for _, got := range a.some(2) {
-						if got.n == 1 {
-							kit.Check(t, got.err)
-						} else {
-							kit.Is(t, got.err, context.Canceled)
-						}
-					}
+					kit.Check(t, a.next().err)
 					kit.Is(t, err, context.Canceled)
 					kit.Eq(t, "log", rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0))), []string{"1"})
 					kit.Must(produce(p, t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}))(t)
@@ -509,17 +502,24 @@ func TestSequenceThatFailsBehindOneThatIsSentAgain(t *testing.T) {
 // A record that was cancelled in its batch can be resent, though the next one was sent (C1).
 func TestSequenceCancelledInItsBatch(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
-		p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", Linger: time.Hour})
+		p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", MaxInFlight: 1})
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
+		release := d.Hang()
+		defer release()
+		for range 2 { // one is in flight, and one keeps the next call from appending its record itself
+			p.Produce(t.Context(), &stream.Record{Topic: "a"}, nil)
+			synctest.Wait()
+		}
 		a := newAnswers(t)
 		ctx, cancel := context.WithCancel(t.Context())
-		p.Produce(ctx, &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}, a.promise(1))
+		go func() { a.promise(1)(p.ProduceSync(ctx, &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")})) }()
+		synctest.Wait()
 		p.Produce(t.Context(), &stream.Record{Topic: "a", Sequence: 2, Value: []byte("2")}, a.promise(2))
 		cancel()
-		synctest.Wait()
-		kit.Check(t, p.Flush(t.Context()))
-		for range 2 {
-			a.next()
+		for _, got := range a.some(2) {
+			kit.Is(t, got.err, context.Canceled)
 		}
+		release()
 		rec := kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Sequence: 1, Value: []byte("1")}))(t)
 		kit.Eq(t, "duplicate", rec.Duplicate, false)
 	})

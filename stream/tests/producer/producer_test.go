@@ -63,6 +63,9 @@ func TestRefusedRecordTakesNoOffset(t *testing.T) {
 			good := stream.Record{Topic: "a"}
 			kit.Must(p.ProduceSync(t.Context(), &good))(t)
 			for name, produce := range rig.Verbs {
+				if tc.ctx == ended && name == "Produce" {
+					continue // it does not have to wait
+				}
 				rec, err := produce(p, tc.ctx, &tc.r)
 				if !errors.Is(err, tc.want) || errors.Is(err, stream.ErrOutcomeUnknown) {
 					t.Errorf("%s: %v, %v", name, rec, err)

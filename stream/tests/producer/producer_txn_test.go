@@ -94,7 +94,7 @@ func TestBeginAndWhatIsOutside(t *testing.T) {
 		kit.Is(t, err, stream.ErrNoTxn)
 		kit.Is(t, out[0].Err, stream.ErrNoTxn)
 		kit.Is(t, out[1].Err, stream.ErrNoTxn)
-		kit.Check(t, p.Flush(t.Context()))
+		kit.Is(t, p.Flush(t.Context()), stream.ErrNoTxn)
 	}
 	outside("before the first transaction")
 	kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), 0)
@@ -330,6 +330,9 @@ func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
 	}
 	for name, c := range cases {
 		for verb, send := range send {
+			if c.ctx == ended && verb != "ProduceSync" && verb != "ProduceAll" {
+				continue // Produce does not have to wait
+			}
 			for _, first := range []bool{false, true} {
 				t.Run(name+", "+verb, func(t *testing.T) {
 					eng := streamtest.New(t)

@@ -131,6 +131,7 @@ func TestTypedProducerSendsNothingThatItCannotEncode(t *testing.T) {
 		kit.Is(t, r.Err, errBad)
 	}
 	kit.Eq(t, "end", rig.EndOf(t, eng, rig.TP("a", 0)), 0)
+	kit.Is(t, eng.Close(), errBad) // of the record without a callback
 }
 
 func TestTypedLoopYieldsWhatItCannotDecodeAndGoesOn(t *testing.T) {
