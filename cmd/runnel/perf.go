@@ -52,7 +52,7 @@ To time each record costs about as much as to send it, so perf run reaches a hig
 Inside a running program, the file may have up to 130 000 values and 24 MiB.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.
 
-With --servers, each partition has one batch in flight, whatever max.in.flight.requests.per.connection says.
+With --servers, each partition has five batches in flight, or fewer if max.in.flight.requests.per.connection says so.
 For a distant broker, use --batch-size 1000000, the client's own default. At most about 15 s of records are buffered.
 The check of an existing topic needs the right to read it.
 

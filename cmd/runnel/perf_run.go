@@ -219,7 +219,6 @@ func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Targe
 		flags := r.a.servers
 		flags.seeds = strings.Split(seeds, ",")
 		flags.options.ClientID = "runnel-perf"
-		flags.options.MaxRequestsInFlight = 5 // as Kafka's own producer has
 		if err := flags.load(); err != nil {
 			return nil, err
 		}

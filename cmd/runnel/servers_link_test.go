@@ -40,16 +40,16 @@ func TestPerfNamesTheSettingForADistantBroker(t *testing.T) {
 		f := newFarServer(t, 0)
 		const produce = "produce --topic t --record-size 1000 --num-records "
 		small, notes := f.perf(produce + "500")
-		kit.Contains(t, notes, "a round trip takes 50ms", "one batch in flight", "at most 320 KiB/s", "--batch-size 1000000")
+		kit.Contains(t, notes, "a round trip takes 50ms", "limited to 5", "at most 1.6 MiB/s", "--batch-size 1000000")
 		large, notes := f.perf(produce + "3000 --batch-size 1000000")
 		kit.Eq(t, "notes with large batches", notes, "")
-		if large.RecordsPerSecond < 10*small.RecordsPerSecond {
+		if large.RecordsPerSecond < 3*small.RecordsPerSecond {
 			t.Errorf("the advice raises the rate only from %.0f to %.0f", small.RecordsPerSecond, large.RecordsPerSecond)
 		}
 		_, notes = f.perf(produce + "50 --throughput 100")
 		kit.Eq(t, "notes at a low pace", notes, "")
-		_, notes = f.perf(produce + "1 --property max.in.flight.requests.per.connection=5")
-		kit.Contains(t, notes, "has no effect", "one batch in flight", "--batch-size 1000000")
+		_, notes = f.perf(produce + "50 --property max.in.flight.requests.per.connection=1")
+		kit.Contains(t, notes, "limited to 1", "at most 320 KiB/s", "--batch-size 1000000")
 	})
 }
 

@@ -109,7 +109,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 
 func connect(ctx context.Context, o options) (stream.Client, error) {
 	if o.kafka != "" {
-		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true, MaxRequestsInFlight: 5, Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true, Logger: slog.Default()})
 	}
 	return stream.Open(filepath.Join(o.dir, "log"), &stream.Options{ReadOnly: o.isReport, Logger: slog.Default()})
 }

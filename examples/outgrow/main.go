@@ -44,7 +44,7 @@ func main() {
 // open is the only function that knows the backend.
 func open(ctx context.Context, dir, brokers string) (stream.Client, error) {
 	if brokers != "" {
-		return cluster.Connect(ctx, strings.Split(brokers, ","), &cluster.Options{MaxRequestsInFlight: 5, Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(brokers, ","), &cluster.Options{Logger: slog.Default()})
 	}
 	return stream.Open(dir, &stream.Options{Logger: slog.Default()})
 }

@@ -46,8 +46,11 @@
 //
 // # Edge cases of producers
 //
-//   - BatchSize is 1 MB by default, and each partition has one batch in flight, or up to Options.MaxRequestsInFlight. Such a batch
-//     cannot be cancelled.
+//   - BatchSize is 1 MB by default, and each partition has up to five batches in flight (Options.MaxRequestsInFlight). The
+//     context of ProduceSync or ProduceAll cannot cancel such a batch.
+//   - If a clean restart of Kafka has swallowed the answers to several batches, the producer looks up their offsets in the log. Without
+//     Read on the topic, and if another producer has written in between, the receipts have the offset -1, and a transaction fails.
+//   - A batch without a definite answer fails with ErrOutcomeUnknown if its topic has been created again.
 //   - A batch is sent in pieces if it would take over 3 s. To find that out, the client times padded Metadata requests of 12 to
 //     252 KiB in all: before its first batch of over 64 KiB to a broker, and after one has been slow. Below version 9 of Metadata
 //     there is no padding, so requests start at 64 KiB, and grow with the link.
@@ -64,9 +67,10 @@
 //   - If one write of a named producer fails, all records of its transaction fail. Its sequences never expire, but deleting the
 //     topic _runnel_sequences resets them. NewProducer fails unless that topic's cleanup.policy is compact.
 //
-// A transactional or named producer ends its own hanging transactions. Without the right to Read a topic, the producer cannot see
-// whose transaction is open there, and warns. As a precaution it repeats the marker of its last transaction. Processors and named
-// producers do that in all their partitions, and other producers only in the partition that a transaction writes to first.
+// A transactional or named producer ends its own hanging transactions, or returns ErrForgottenTxn if Kafka has forgotten the outcome.
+// Without the right to Read a topic, the producer cannot see whose transaction is open there, and warns. As a precaution it repeats the
+// marker of its last transaction. Processors and named producers do that in all their partitions, and other producers only in the
+// partition that a transaction writes to first.
 //
 // Txn.Commit checks its own markers if it has taken over a second. Otherwise it checks each partition that has only one replica in sync,
 // and with such a partition also the group's offsets. That adds a round trip, and a few more while another producer has an older

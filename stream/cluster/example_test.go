@@ -16,8 +16,6 @@ func ExampleConnect() {
 		TLS:    &tls.Config{}, // the system's roots; set RootCAs for your own, and Certificates for mutual TLS
 		SASL:   cluster.ScramSHA512("shop", os.Getenv("KAFKA_PASSWORD")),
 		Logger: slog.Default(),
-
-		MaxRequestsInFlight: 5,
 	})
 	if err != nil {
 		log.Fatal(err)

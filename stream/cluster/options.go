@@ -85,24 +85,22 @@ type Options struct {
 	MaxRequestBytes int
 
 	// MaxRequestsInFlight is how many produce requests may wait for an answer from one broker
-	// (max.in.flight.requests.per.connection). It is from 1 to 5, and the default is 1. Set it to 5: a producer then fills a long link,
-	// and a record does not wait a round trip for the one before it. Records are still written once and in order, whatever fails.
+	// (max.in.flight.requests.per.connection). It is from 1 to 5, and the default is 5. A producer so fills a long link, and a record
+	// does not wait a round trip for the one before it. Records are written once and in order with any value.
 	//
-	// The difference is that a record leaves earlier, after which the end of its context no longer cancels it. ProducerConfig.MaxInFlight,
-	// if set, limits the batches of one partition among those requests. A named producer, Forward and a queue's keeper do not use
-	// the window.
+	// ProducerConfig.MaxInFlight, if set, limits the batches of one partition among those requests. A named producer, Forward and a
+	// queue's keeper send one request at a time.
 	//
 	// A producer moves at most its BufferMemory in a round trip, and a partition five times its BatchSize. A partition's first batch goes
 	// alone, and so does the first after a minute's pause. After an error, batches are retried one at a time. If a batch fails for good,
 	// those that were in flight behind it and have got no definite answer fail with ErrOutcomeUnknown.
 	MaxRequestsInFlight int
 
-	// StopAtForgottenTxn leaves a hanging transaction to an operator if Kafka has forgotten its outcome. A transactional or named
-	// producer then fails with ErrForgottenTxn when it writes to that partition, and Process returns the error. The producer also
-	// starts no transaction while one of its commits may lack a marker. It needs Read on the topics that it writes to.
+	// StopAtForgottenTxn keeps a transactional or named producer from starting a transaction while one of its commits may lack a
+	// marker, as during the outage of a partition. Its calls return ErrTimeout meanwhile. It needs Read on the topics that it writes to.
 	//
-	// By default the producer aborts such a transaction and logs an error, so ReadCommitted consumers may miss committed records. A
-	// processor knows the outcome in its outputs from its own state, and stops only at a transaction in its state topic.
+	// By default the producer continues in the other partitions. Kafka may then forget the outcome of that commit, and a later instance
+	// of the producer stops with ErrForgottenTxn.
 	StopAtForgottenTxn bool
 
 	// SkipVersionCheck has no effect, since Connect accepts brokers of every version.
@@ -192,6 +190,7 @@ func (o *Options) withDefaults() (Options, error) {
 	}
 	d.ClientID = cmp.Or(d.ClientID, "runnel")
 	d.ReplicationFactor = cmp.Or(d.ReplicationFactor, -1)
+	d.MaxRequestsInFlight = cmp.Or(d.MaxRequestsInFlight, maxWindow)
 	d.hasOwnTimeout = d.RequestTimeout != 0
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, 30*time.Second)
 	d.MetadataMaxAge = cmp.Or(d.MetadataMaxAge, 5*time.Second)

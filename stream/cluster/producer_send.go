@@ -111,6 +111,7 @@ type delivery struct {
 	leader      int32          // at the last attempt
 	staysWhole  bool           // the records are not cut to suit the link
 	uncertain   bool           // an attempt may have written them
+	firstDoubt  error          // of the first such attempt
 	recut       bool           // that attempt was of a larger piece
 	isOutOfTurn bool           // they were sent early, and the partition has since left their sequence; see resume
 	// isCanceled says that the context has ended the delivery. The error may then be that of another batch of the transaction, and a
@@ -131,7 +132,10 @@ var errAllCanceled = errors.New("the contexts of all records have ended")
 func (d *delivery) markWritten(entry, i int) {
 	e := &d.batch.entries[entry]
 	e.written = true
-	e.offset = d.offset + int64(i)
+	e.offset = d.offset
+	if d.offset >= 0 { // see inferAnswer
+		e.offset += int64(i)
+	}
 	if d.appendTime > 0 {
 		e.timestamp = d.appendTime
 	}
@@ -158,6 +162,9 @@ func (d *delivery) advance() {
 	b.partition.topicID = d.topic.id
 	b.partition.sequence = sequenceAfter(b.partition.sequence, n)
 	b.partition.acknowledgedAt = time.Now()
+	if d.offset >= 0 {
+		b.partition.endOffset = d.offset + int64(n)
+	}
 	d.noteProgress()
 	if b.txn != nil {
 		b.txn.noteWritten(b.topicPartition(), d.offset)
@@ -182,6 +189,9 @@ func (d *delivery) run(ctx context.Context) error {
 	storageErrors := 0
 	for ; ctx.Err() == nil || b.early != nil; b.retries++ {
 		err := d.attempt(ctx)
+		if d.uncertain && errors.Is(err, kerr.OutOfOrderSequenceNumber) {
+			err = d.confirmByWitness(ctx, err)
+		}
 		pause := backoff(b.retries)
 		outOfSequence := isOutOfSequence(err)
 		switch {
@@ -207,7 +217,7 @@ func (d *delivery) run(ctx context.Context) error {
 			return err
 		case outOfSequence && b.txn == nil && (!d.uncertain || b.partition.sequence == 0): // the broker has forgotten the producer
 			d.dropID()
-		case outOfSequence && b.partition.sequence > 0 && d.topicIsNew(ctx):
+		case outOfSequence && b.txn != nil && b.partition.sequence > 0 && d.topicIsNew(ctx):
 			// In a topic that was deleted and created again, the sequences start over.
 			b.partition.sequence = 0
 			d.data = nil
@@ -253,6 +263,8 @@ func (d *delivery) dropID() {
 	d.uncertain = false
 }
 
+var errTopicReplaced = errors.New("the topic was created again while the batch was on its way")
+
 // topicIsNew reports whether the topic was created again since the partition's last batch.
 func (d *delivery) topicIsNew(ctx context.Context) bool {
 	p, b := d.producer, d.batch
@@ -276,6 +288,9 @@ func (d *delivery) attempt(ctx context.Context) error {
 	d.topic = t
 	if b.txn == nil {
 		if isOtherTopic(t.id, b.partition.topicID) {
+			if d.uncertain { // the attempt may have reached the new topic, where a new id would write the batch again
+				return fmt.Errorf("%s: %w", tp, errTopicReplaced)
+			}
 			d.dropID()
 		}
 		b.partition.topicID = cmp.Or(t.id, b.partition.topicID)
@@ -329,6 +344,7 @@ func (d *delivery) await(ctx context.Context, call *produceCall) error {
 	// Once a request has left, only a definite refusal shows that the batch is not in the log.
 	if sent && !isRefusal(err) {
 		d.uncertain = true
+		d.firstDoubt = cmp.Or(d.firstDoubt, err)
 	}
 	return d.emptyWindow(ctx, err)
 }

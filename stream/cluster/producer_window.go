@@ -10,11 +10,12 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
-// With Options.MaxRequestsInFlight, a partition sends its next batches early: while the oldest one waits for its answer.
+// Within Options.MaxRequestsInFlight, a partition sends its next batches early: while the oldest one waits for its answer.
 //
 // The broker accepts a producer's batches only in the order of their sequences, and recognizes a repeat of the last five. So if a batch
 // fails, those behind it are refused, and can be sent again like new ones. Only a first attempt has batches behind it. After an error
 // the producer collects their answers, and then retries one batch at a time, as it does without a window.
+// producer_restart.go handles a broker that recognizes only the last repeat.
 
 // maxWindow is the number of a producer's batches that a partition remembers.
 const maxWindow = 5
@@ -37,7 +38,7 @@ func (p *producer) windowSize() int {
 	if p.sequences != nil || p.halts || p.client.isElected {
 		return 1
 	}
-	return max(p.client.options.MaxRequestsInFlight, 1)
+	return p.client.options.MaxRequestsInFlight
 }
 
 // fillWindow sends the batches behind d's as they become due, until its call is done or ctx has ended.

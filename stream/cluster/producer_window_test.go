@@ -57,7 +57,7 @@ func afterFirst(t *testing.T, b *farBroker) []string {
 }
 
 func TestWindowSetsTheRoundTrips(t *testing.T) {
-	for _, c := range []struct{ requests, maxInFlight, trips int }{{0, 0, 20}, {0, 5, 20}, {5, 0, 4}, {2, 0, 10}, {5, 2, 10}, {5, 1000, 4}} {
+	for _, c := range []struct{ requests, maxInFlight, trips int }{{0, 0, 4}, {1, 0, 20}, {1, 5, 20}, {5, 0, 4}, {2, 0, 10}, {5, 2, 10}, {5, 1000, 4}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
 				p := windowed(ctx, t, b, c.requests, stream.ProducerConfig{BatchSize: 1, MaxInFlight: c.maxInFlight})
@@ -74,7 +74,7 @@ func TestWindowSetsTheRoundTrips(t *testing.T) {
 func TestHaltingProducerHasNoWindow(t *testing.T) {
 	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
 		create(t, b.Engine, "t", 1)
-		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, MaxRequestsInFlight: 5})
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial})
 		p := kit.Must(c.NewProducer(client.WithHalt(ctx), stream.ProducerConfig{BatchSize: 1}))(t)
 		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
 		start := time.Now()
@@ -185,20 +185,19 @@ func TestWindowBehindASplitBatch(t *testing.T) {
 	})
 }
 
-// A context that ends takes its record out of a batch only until the batch is sent, early or not.
+// The context of a waiting call takes its record out of a batch only until the batch is sent, early or not.
 func TestWindowCancelsOnlyWhatHasNotLeft(t *testing.T) {
 	onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
 		p := windowed(ctx, t, b, 5, stream.ProducerConfig{BatchSize: 1})
 		own, cancel := context.WithCancel(ctx)
 		time.AfterFunc(windowTrip/4, cancel)
-		errs := make([]error, 7)
-		for i := range errs {
-			p.Produce(own, &stream.Record{Topic: "t", Value: []byte(strconv.Itoa(i))}, func(_ stream.Receipt, err error) { errs[i] = err })
+		var rs []stream.Record
+		for _, value := range numbers(0, 7) {
+			rs = append(rs, stream.Record{Topic: "t", Value: []byte(value)})
 		}
+		_, err := p.ProduceAll(own, rs, nil)
+		kit.Is(t, err, context.Canceled)
 		kit.Check(t, p.Flush(ctx))
-		kit.Check(t, errors.Join(errs[:5]...))
-		kit.Is(t, errs[5], context.Canceled)
-		kit.Is(t, errs[6], context.Canceled)
 		kit.Eq(t, "values", afterFirst(t, b), numbers(0, 5))
 	})
 }
@@ -212,9 +211,12 @@ func TestWindowOfAPartitionKeepsToTheLink(t *testing.T) {
 		// The link carries about 48 kB in the time that a transfer should take.
 		own, cancel := context.WithCancel(ctx)
 		time.AfterFunc(time.Second, cancel)
-		for i := range 3 {
-			p.Produce(own, &stream.Record{Topic: "t", Key: make([]byte, 20_000), Value: []byte(strconv.Itoa(i))}, nil)
+		var rs []stream.Record
+		for _, value := range numbers(0, 3) {
+			rs = append(rs, stream.Record{Topic: "t", Key: make([]byte, 20_000), Value: []byte(value)})
 		}
+		_, err := p.ProduceAll(own, rs, nil)
+		kit.Is(t, err, context.Canceled)
 		kit.Check(t, p.Flush(ctx))
 		kit.Eq(t, "values", afterFirst(t, b), []string{"probed", "0", "1"})
 	})
@@ -292,7 +294,7 @@ func TestWindowNeverRetriesBehindLaterRecords(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		link := slowlink.New(dial, longLink)
 		t.Cleanup(link.Close)
-		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: link.Dial, MaxRequestsInFlight: 5})
+		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: link.Dial})
 		create(t, c, "t", 1)
 		p := newProducer(t, c, stream.ProducerConfig{BatchSize: 1})
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
@@ -316,7 +318,7 @@ func TestWindowNeverRetriesBehindLaterRecords(t *testing.T) {
 func TestWindowOnSlowLinks(t *testing.T) {
 	onSlowLinks(t, func(ctx context.Context, t *testing.T, b *farBroker) {
 		create(t, b.Engine, "t", 8)
-		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, MaxRequestsInFlight: 5})
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial})
 		p := newProducer(t, c, stream.ProducerConfig{BatchSize: 30_000, DeliveryTimeout: time.Hour})
 		requests := b.Watch(t, streamtest.Match{Kind: "Produce"})
 		rs := make([]stream.Record, 2000)
@@ -337,7 +339,7 @@ func TestWindowOnSlowLinks(t *testing.T) {
 func TestWindowKeepsToTheLimitOfTheLink(t *testing.T) {
 	onLink(t, slowlink.Config{Rate: slowest, RoundTrip: windowTrip}, func(ctx context.Context, t *testing.T, b *farBroker) {
 		create(t, b.Engine, "t", 20)
-		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, MaxRequestsInFlight: 5})
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial})
 		p := newProducer(t, c, stream.ProducerConfig{Partitioner: stream.RoundRobinPartitioner(), DeliveryTimeout: 20 * time.Second})
 		var unknown atomic.Int64
 		for range 40 {

@@ -51,7 +51,7 @@ func main() {
 // open is the only function that knows the size of the service.
 func open(ctx context.Context, dir, remote, servers string) (stream.Client, error) {
 	if servers != "" {
-		return cluster.Connect(ctx, strings.Split(servers, ","), &cluster.Options{FullQueues: true, MaxRequestsInFlight: 5, Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(servers, ","), &cluster.Options{FullQueues: true, Logger: slog.Default()})
 	}
 	o := &stream.Options{Logger: slog.Default()}
 	if remote != "" {

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -260,9 +261,16 @@ func (c *Cluster) awaitStart(ctx context.Context, id int) (failure error) {
 }
 
 // Kill ends a broker as kill -9 does. Its data stays.
-func (c *Cluster) Kill(id int) {
+func (c *Cluster) Kill(id int) { c.end(id, os.Kill) }
+
+// Stop shuts a broker down cleanly, as for a routine restart. Its data stays.
+func (c *Cluster) Stop(id int) { c.end(id, syscall.SIGTERM) }
+
+func (c *Cluster) end(id int, signal os.Signal) {
 	if n := c.nodes[id]; n != nil {
-		_ = n.cmd.Process.Kill()
+		if n.cmd.Process.Signal(signal) != nil { // Windows can only kill
+			_ = n.cmd.Process.Kill()
+		}
 		<-n.exited
 		c.nodes[id] = nil
 	}

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -11,16 +12,14 @@ import (
 const (
 	// clusterBatchSize is the default BatchSize of a cluster's producer.
 	clusterBatchSize = 1_000_000
+	// clusterWindow is how many batches of a partition a cluster's producer has in flight, at most.
+	clusterWindow = 5
 	// distantRoundTrip is the least round trip that gets a note.
 	distantRoundTrip = 5 * time.Millisecond
 )
 
-// noteOneBatchInFlight says where a cluster's producer will not do what the user of Kafka's tool expects.
-func noteOneBatchInFlight(ctx context.Context, b backendClient, req PerfRequest, o Observer) {
-	if req.Tuning.MaxInFlight > 0 {
-		o.Notef("max.in.flight.requests.per.connection has no effect: the client has one batch in flight for each partition; "+
-			"on a distant broker, use --batch-size %d", clusterBatchSize)
-	}
+// noteSmallBatches says if the round trip to a cluster limits the rate more than the user may expect.
+func noteSmallBatches(ctx context.Context, b backendClient, req PerfRequest, o Observer) {
 	valueBytes := float64(req.meanValue())
 	batchBytes := max(float64(req.BatchSize), valueBytes)
 	if req.BatchSize == 0 || batchBytes > clusterBatchSize/2 || float64(req.Records)*valueBytes <= batchBytes {
@@ -30,13 +29,14 @@ func noteOneBatchInFlight(ctx context.Context, b backendClient, req PerfRequest,
 	if trip == 0 {
 		return
 	}
-	ceiling := batchBytes / trip.Seconds()
+	window := min(cmp.Or(req.Tuning.MaxInFlight, clusterWindow), clusterWindow)
+	ceiling := float64(window) * batchBytes / trip.Seconds()
 	if req.Throughput > 0 && req.Throughput*(valueBytes+leastFraming) < ceiling {
 		return
 	}
-	o.Notef("a round trip takes %v, and the client has one batch in flight, so each partition gets at most %s/s; "+
+	o.Notef("a round trip takes %v, and the batches in flight are limited to %d, so each partition gets at most %s/s; "+
 		"raise that with --batch-size %d, the client's own default",
-		trip.Round(time.Millisecond), humanize.IBytes(uint64(ceiling)), clusterBatchSize)
+		trip.Round(time.Millisecond), window, humanize.IBytes(uint64(ceiling)), clusterBatchSize)
 }
 
 // meanValue returns the mean size in bytes of the values that are sent.

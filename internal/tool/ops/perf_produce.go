@@ -191,12 +191,18 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, w.Close(context.WithoutCancel(ctx))) }()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	defer func() {
+		closing := ctx                 // after an interruption or a failure, the buffered records are not worth a wait
+		if req.TransactionalID != "" { // but an open transaction would hold up readers
+			closing = context.WithoutCancel(ctx)
+		}
+		err = cmp.Or(err, w.Close(closing))
+	}()
 	var waiting *backlog
 	if b.engine == nil {
-		noteOneBatchInFlight(ctx, b, req, out)
+		noteSmallBatches(ctx, b, req, out)
 		waiting = newBacklog(cmp.Or(req.BatchSize, clusterBatchSize))
 	}
 	m := newMeter(req, out)
