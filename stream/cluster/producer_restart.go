@@ -10,7 +10,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // After a clean restart, a broker of Kafka remembers only the last batch of each producer. If the restart has swallowed the answers to a
@@ -102,7 +101,7 @@ func (d *delivery) repeat(ctx context.Context, early *earlySend) error {
 func (d *delivery) findInLog(ctx context.Context, w *witness) (answer produceAnswer, isFound bool, _ error) {
 	pp := d.batch.partition
 	var own int64
-	o := fetchOptions{isolation: stream.ReadUncommitted, maxBytes: partitionFetchBytes}
+	o := fetchOptions{maxBytes: partitionFetchBytes}
 	err := d.producer.client.scan(ctx, pp.tp, pp.endOffset, w.offset, o, func(r *kgo.Record) bool {
 		if r.ProducerID != pp.id.id || r.ProducerEpoch != pp.id.epoch {
 			return true
