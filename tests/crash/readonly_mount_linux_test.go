@@ -113,10 +113,10 @@ func TestReadOnlyUser(t *testing.T) {
 	runInChild(t, slices.Collect(maps.Values(dirs))...)
 }
 
-// asUnprivileged reads directories as an unprivileged user.
+// asUnprivileged reads directories as an unprivileged user in their group.
 func asUnprivileged(t *testing.T, dirs []string) {
 	const unprivileged = 65534
-	kit.Check(t, errors.Join(syscall.Setgid(unprivileged), syscall.Setuid(unprivileged)))
+	kit.Check(t, syscall.Setuid(unprivileged))
 	for _, dir := range dirs {
 		if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o644); !errors.Is(err, os.ErrPermission) {
 			t.Fatalf("a file in %s: %v", dir, err)

@@ -99,7 +99,7 @@ func (j *job) run() (err error) {
 // stage fills the staging directory durably, and verifies it. runnel is the text of RUNNEL.
 func (j *job) stage(runnel string) error {
 	privacy := j.privacyOf(j.src.Dir.Path)
-	j.restrict(j.dst.Path, privacy)
+	_ = vfs.Restrict(j.dst.FS, j.dst.Path, privacy) // a volume may belong to root, but each part in it is restricted too
 	if err := j.dst.prepare(); err != nil {
 		return err
 	}

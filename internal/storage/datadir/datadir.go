@@ -19,7 +19,7 @@ import (
 
 // Every name in an engine's directory.
 const (
-	FileRunnel    = "RUNNEL"
+	FileRunnel    = vfs.DirMark
 	FileRunnelNew = "RUNNEL.new"
 	FileLock      = vfs.DirLock
 	FileBallast   = "BALLAST"

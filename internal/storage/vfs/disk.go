@@ -24,6 +24,8 @@ type disk struct {
 
 	writers atomic.Int64 // open files that may be written through a mapping
 
+	heritages sync.Map // the directory of a store that has been locked → its heritage, unless that is the zero value
+
 	// CacheID remembers what is slow to ask for.
 	bootID atomic.Pointer[string]
 	mounts sync.Map // the kernel's number of a mount → mountID
@@ -48,9 +50,9 @@ func newDisk() *disk {
 }
 
 func (d *disk) Create(name string, limit int64) (File, error) {
-	osf, err := openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	osf, err := d.createFile(name, os.O_EXCL)
 	if err != nil {
-		return nil, spaceError(err)
+		return nil, err
 	}
 	f := d.newFile(osf, name, limit, true)
 	if f.mapWrites && !d.hasManyWriters() {
@@ -63,6 +65,9 @@ func (d *disk) Create(name string, limit int64) (File, error) {
 func (d *disk) Open(name string, limit int64) (File, error) { return d.open(name, limit, true) }
 
 func (d *disk) OpenRead(name string) (File, error) { return d.open(name, 0, false) }
+
+// openFile opens a file that exists.
+func openFile(name string, flag int) (*os.File, error) { return openFileWithMode(name, flag, 0) }
 
 func (d *disk) open(name string, limit int64, write bool) (File, error) {
 	flag := os.O_RDONLY
@@ -90,7 +95,6 @@ func (d *disk) open(name string, limit int64, write bool) (File, error) {
 	return f, nil
 }
 
-func (d *disk) Mkdir(name string) error { return spaceError(os.Mkdir(name, 0o755)) }
 func (d *disk) Remove(name string) error {
 	return whileBusy(func() error { return os.Remove(name) })
 }

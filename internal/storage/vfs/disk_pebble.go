@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -8,7 +9,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 )
 
-func (d *disk) Pebble() pebblevfs.FS { return pebbleDisk{pebblevfs.Default} }
+func (d *disk) Pebble() pebblevfs.FS { return pebbleDisk{pebblevfs.Default, d} }
 
 // ReleasePebbleLogs gives back the blocks that pebble has allocated behind the end of each write-ahead log in dir. That database must be
 // closed. Only the disk has such blocks. A failure costs only space, and is ignored.
@@ -24,14 +25,38 @@ func ReleasePebbleLogs(fsys FS, dir string) {
 	}
 }
 
-// pebbleDisk is the disk as pebble sees it. Its syncs respect SkipSyncs, and a failed sync changes the cache id.
-type pebbleDisk struct{ pebblevfs.FS }
+// pebbleDisk is the disk as pebble sees it. Its files get the disk's modes, its syncs respect SkipSyncs, and a failed sync changes the
+// cache id.
+type pebbleDisk struct {
+	pebblevfs.FS
+	disk *disk
+}
 
 func (p pebbleDisk) Unwrap() pebblevfs.FS { return p.FS }
 
 func (p pebbleDisk) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
 	f, err := p.FS.Create(name, c)
+	if err == nil {
+		p.disk.adopt(name)
+	}
 	return wrapPebbleFile(name, f, err)
+}
+
+func (p pebbleDisk) Lock(name string) (io.Closer, error) {
+	lock, err := p.FS.Lock(name)
+	if err == nil {
+		p.disk.adopt(name)
+	}
+	return lock, err
+}
+
+func (p pebbleDisk) MkdirAll(dir string, _ os.FileMode) error {
+	h := p.disk.heritageOf(dir)
+	err := p.FS.MkdirAll(dir, h.mode(dirMode))
+	if err == nil {
+		h.handOver(dir)
+	}
+	return err
 }
 
 func (p pebbleDisk) OpenDir(name string) (pebblevfs.File, error) {

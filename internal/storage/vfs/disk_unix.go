@@ -16,10 +16,10 @@ const (
 	maxMapSize = int64(^uint(0) >> 1)
 )
 
-// openFile is os.OpenFile without its five system calls that offer the file to the network poller, which takes no regular file.
-func openFile(name string, flag int) (*os.File, error) {
+// openFileWithMode is os.OpenFile without its five system calls that offer the file to the network poller, which takes no regular file.
+func openFileWithMode(name string, flag int, mode fs.FileMode) (*os.File, error) {
 	for {
-		fd, err := unix.Open(name, flag|unix.O_CLOEXEC, 0o644)
+		fd, err := unix.Open(name, flag|unix.O_CLOEXEC, uint32(mode))
 		if err == nil {
 			return os.NewFile(uintptr(fd), name), nil
 		}
@@ -77,4 +77,5 @@ func syncDir(name string) error {
 
 func entryInfo(_ string, e fs.DirEntry) (fs.FileInfo, error) { return e.Info() }
 
+func ownerOf(st fs.FileInfo) uint32 { return st.Sys().(*syscall.Stat_t).Uid }
 func groupOf(st fs.FileInfo) uint32 { return st.Sys().(*syscall.Stat_t).Gid }

@@ -21,8 +21,8 @@ func mayMap(*os.File) (read, write bool) { return false, false }
 // fileID returns 0. Windows has to open a file to identify it, so generation does that.
 func fileID(fs.FileInfo) uint64 { return 0 }
 
-// openFile opens a file as os.OpenFile does, but lets it be renamed and removed while it is open, as on other systems.
-func openFile(name string, flag int) (*os.File, error) {
+// openFileWithMode opens a file as os.OpenFile does, but lets it be renamed and removed while it is open, as on other systems.
+func openFileWithMode(name string, flag int, _ fs.FileMode) (*os.File, error) {
 	path, err := windows.UTF16PtrFromString(name)
 	if err != nil {
 		return nil, pathError("open", name, err)
@@ -86,6 +86,7 @@ func entryInfo(dir string, e fs.DirEntry) (fs.FileInfo, error) {
 	return info, err
 }
 
+func ownerOf(fs.FileInfo) uint32 { return 0 }
 func groupOf(fs.FileInfo) uint32 { return 0 }
 
 // dropPages is never called, since nothing is mapped.

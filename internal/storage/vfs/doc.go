@@ -21,6 +21,8 @@
 //     host program leaves of RLIMIT_AS. The Go runtime dies at either limit.
 //   - A lock file is never removed, and a lock counts only if the name still refers to the locked file. Asking whether a lock is
 //     held writes nothing and never makes a Lock fail.
+//   - A disk creates directories with the mode 0750 and files with 0640, before the umask. Under a DirLock that it has taken, they get
+//     0755 and 0644 if other users could read the store at that time, and what root creates there belongs to the store's owner.
 //
 // # After a crash
 //

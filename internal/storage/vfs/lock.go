@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,10 +23,13 @@ const (
 const DirLock = "LOCK"
 
 func (d *disk) Lock(name string) (io.Closer, error) {
+	if filepath.Base(name) == DirLock {
+		d.inherit(filepath.Dir(name))
+	}
 	for range lockTries {
-		f, err := openFile(name, os.O_RDWR|os.O_CREATE)
+		f, err := d.createFile(name, 0)
 		if err != nil {
-			return nil, spaceError(err)
+			return nil, err
 		}
 		ok, err := lockFile(f, name)
 		if ok {

@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// inOpenDirectory moves the test to a new directory, in which new files are readable by all.
+// inOpenDirectory moves the test to a new directory, with a umask that lets all users read new files.
 func inOpenDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	before := syscall.Umask(0o022)
@@ -61,18 +61,16 @@ func TestBackupStaysPrivate(t *testing.T) {
 		check("restored")
 	}
 	copies(func(dir string) {
-		wantMode(t, dir, 0o755)
-		wantMode(t, dir+segmentZero+".log", 0o644)
+		wantMode(t, dir, 0o750)
+		wantMode(t, dir+segmentZero+".log", 0o640)
 	})
 	chmodAll(t, "data"+segmentZero+".log", 0o600)
 	chmodAll(t, "data/meta", 0o700)
 	copies(func(dir string) {
-		wantMode(t, dir, 0o755)
+		wantMode(t, dir, 0o750)
 		wantMode(t, dir+segmentZero+".log", 0o600)
 		wantOwnerOnly(t, dir+"/meta")
 	})
-	chmodAll(t, "data", 0o750)
-	copies(func(dir string) { wantMode(t, dir, 0o750) })
 	if os.Chown("data", -1, os.Getgid()+1) == nil { // the copy's group is another one
 		copies(func(dir string) { wantMode(t, dir, 0o700) })
 	}
@@ -81,7 +79,7 @@ func TestBackupStaysPrivate(t *testing.T) {
 
 	kit.Check(t, eng.Backup(t.Context(), "linked"))
 	wantMode(t, "linked", 0o700)
-	wantMode(t, "data"+segmentZero+".index", 0o644)
+	wantMode(t, "data"+segmentZero+".index", 0o640)
 }
 
 // The copies that an engine makes of its own records are as private as those: by compaction, of a file with a second
