@@ -123,7 +123,8 @@ func (a audit) readersWithMarker() (ways []string) {
 	page := httptest.NewRecorder()
 	request := httptest.NewRequest("GET", "http://localhost/?topic=people&search&text=-born-in-", nil)
 	request.RemoteAddr = "127.0.0.1:1"
-	web.Handler(a.engine, nil).ServeHTTP(page, request)
+	request.SetBasicAuth("", "sesame")
+	web.Handler(a.engine, web.WithPassword("sesame")).ServeHTTP(page, request)
 	for way, found := range map[string]bool{
 		"command":  strings.Contains(printed, marker),
 		"consumer": a.readsMarker(a.consumerOf(a.engine, stream.ConsumerConfig{})),

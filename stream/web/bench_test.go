@@ -16,7 +16,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 // timeScreen asks for a screen, checks that it has a text, and returns the time that took and the wait that it asks for.
@@ -41,7 +40,7 @@ var refreshPattern = regexp.MustCompile(`data-refresh="(\d+)"`)
 
 // benchmarkScreens takes pairs of a query and a text that its screen must have.
 func benchmarkScreens(b *testing.B, eng *stream.Engine, screens [][2]string) {
-	page := web.Handler(eng, nil)
+	page := localPage(eng, nil)
 	for _, screen := range screens {
 		b.Run(screen[0], func(b *testing.B) {
 			var times []time.Duration
@@ -176,7 +175,7 @@ func producingRate(b *testing.B, meanwhile func(page http.Handler)) float64 {
 		}
 		written <- n
 	}()
-	meanwhile(web.Handler(eng, nil))
+	meanwhile(localPage(eng, nil))
 	stop()
 	return float64(<-written) / time.Since(begin).Seconds()
 }

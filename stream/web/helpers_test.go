@@ -18,6 +18,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/web"
 )
 
 // odd holds what must stay text. Each way to let it through leaves "<evil" or a character that checkText refuses.
@@ -30,6 +31,8 @@ var (
 	forms     = regexp.MustCompile(`method="post" action="([^"]*)"`)
 	titles    = regexp.MustCompile(`<h1>([^<]*)`)
 )
+
+var localPage = web.LocalPage
 
 // find returns the text of the pattern's group in each match.
 func find(pattern *regexp.Regexp, page string) (texts []string) {

@@ -1,14 +1,11 @@
 package web_test
 
 import (
-	"log"
-	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 	"github.com/runnelmq/runnel/stream/web"
 )
@@ -49,31 +46,4 @@ func TestPassword(t *testing.T) {
 			kit.Eq(t, "the cause is named", strings.Contains(body, "empty password"), c.want == http.StatusForbidden)
 		}
 	}
-}
-
-// A page without a password warns once, also if the engine has no logger.
-func TestWarningOfNoPassword(t *testing.T) {
-	var ofEngine, ofDefault strings.Builder
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&ofDefault) // slog's default logger writes through package log
-	warnings := func() []int {
-		return []int{strings.Count(ofEngine.String(), "no password"), strings.Count(ofDefault.String(), "no password")}
-	}
-	visit := func(logger *slog.Logger, options *web.Options) {
-		eng := kit.Must(stream.OpenMemory(&stream.Options{Logger: logger}))(t)
-		h := web.Handler(eng, options)
-		for range 3 {
-			serve(t, h, request(t.Context(), http.MethodGet, "?"))
-		}
-		kit.Check(t, eng.Close())
-	}
-
-	logger := slog.New(slog.NewTextHandler(&ofEngine, nil))
-	visit(logger, web.WithPassword("sesame"))
-	visit(nil, web.WithPassword("sesame"))
-	kit.Eq(t, "with a password", warnings(), []int{0, 0})
-	visit(logger, nil)
-	kit.Eq(t, "with a logger", warnings(), []int{1, 0})
-	visit(nil, nil)
-	kit.Eq(t, "without a logger", warnings(), []int{1, 1})
 }

@@ -28,7 +28,6 @@
 package web
 
 import (
-	"context"
 	"log/slog"
 	"net/http"
 	"time"
@@ -38,10 +37,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Options configures Handler. Begin with WithPassword, or set Authenticate.
-//
-// The zero value is a read-only page for every user of the local machine. It refuses requests that show signs of a proxy,
-// but a proxy on the same machine can look like a local browser, and then all its visitors see the records.
+// Options configures Handler. Begin with WithPassword, or set Authenticate: a page without it refuses every request.
 type Options struct {
 	// Name is shown in the header and the window's title, to tell programs apart. The default is none.
 	Name string
@@ -51,13 +47,13 @@ type Options struct {
 	// changes to some visitors only, mount a second Handler for them.
 	AllowChanges bool
 
-	// AllowRemote answers any peer under any Host, also through a proxy. It needs Authenticate; without that, every request
-	// is refused. By default the peer and the Host must be loopback, and a request with a proxy's headers is refused.
+	// AllowRemote answers any peer under any Host, also through a proxy. By default the peer and the Host must be loopback, and a request
+	// with a proxy's headers is refused.
 	AllowRemote bool
 
 	// Authenticate is called for each request, concurrently, and returns whether the request may proceed. Before it returns false, it can
 	// answer, such as with a redirect to a login; otherwise the answer is 403. If middleware has checked the request already, return
-	// true.
+	// true. If Authenticate is nil, every request gets 403, with a text that says so.
 	Authenticate func(w http.ResponseWriter, r *http.Request) bool
 
 	// TrustedOrigins are the addresses under which a proxy serves the page, without a path: "http://ops.example.com:8080". Changes from
@@ -88,8 +84,9 @@ type Options struct {
 	ShowState bool
 }
 
-// Handler returns the page of an engine. o may be nil. The handler ignores the request's path, so it works under any prefix,
-// with or without http.StripPrefix. It needs no Close; once the engine is closed, it answers 503.
+// Handler returns the page of an engine. It refuses every request unless o comes from WithPassword or has Authenticate. The handler
+// ignores the request's path, so it works under any prefix, with or without http.StripPrefix. It needs no Close; once the engine is
+// closed, it answers 503.
 //
 // An open page refreshes at most once a second, and waits a hundred times as long as its last refresh took. A hidden tab
 // does not refresh. A screen takes longer the more partitions it covers. The live tail shows the newest 25 records at
@@ -101,8 +98,6 @@ type Options struct {
 //
 // Changes are POSTs, and are refused from another origin. The page cannot be framed, and runs no script but its own. It
 // takes no header, such as X-Forwarded-User, as proof of a login.
-//
-// If o has no Authenticate, Handler logs one warning: to the engine's Logger, or to slog.Default if that is silent.
 func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler(eng, o) }
 
 // ClientHandler is Handler for any client: an engine, one from cluster.Connect, or a wrapper of either. It has the same options and
@@ -119,12 +114,8 @@ func ClientHandler(client stream.Client, o *Options) http.Handler {
 	if o == nil {
 		o = &Options{}
 	}
-	logger := loggerOf(client)
-	if o.Authenticate == nil {
-		warnOfNoPassword(logger)
-	}
 	return pages.New(pages.Config{
-		Use: pages.UseClient(client), Logger: logger, Name: o.Name, AllowChanges: o.AllowChanges,
+		Use: pages.UseClient(client), Logger: loggerOf(client), Name: o.Name, AllowChanges: o.AllowChanges,
 		AllowRemote: o.AllowRemote, Authenticate: o.Authenticate, TrustedOrigins: o.TrustedOrigins,
 		ShowState: o.ShowState, Hide: o.Hide, Search: pages.SearchLimits{Bytes: o.SearchBytes, Time: o.SearchTime},
 	})
@@ -138,13 +129,4 @@ func loggerOf(client stream.Client) *slog.Logger {
 		return broker.Logger()
 	}
 	return slog.Default()
-}
-
-func warnOfNoPassword(logger *slog.Logger) {
-	// An engine is silent by default, and the programs that keep all defaults are the ones that need the warning.
-	if !logger.Enabled(context.Background(), slog.LevelError) {
-		logger = slog.Default()
-	}
-	logger.Warn("runnel's web page has no password, so a proxy on this machine may show the records to all its visitors; " +
-		"use web.WithPassword or Options.Authenticate")
 }

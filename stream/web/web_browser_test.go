@@ -82,7 +82,7 @@ func newScene(t *testing.T, b browser) *scene {
 
 // serve mounts the page, and opens its overview.
 func (s *scene) serve(o *Options) {
-	s.mux.Handle("/", Handler(s.engine, o))
+	s.mux.Handle("/", localPage(s.engine, o))
 	s.open(s.origin)
 }
 
@@ -322,7 +322,7 @@ func worksWithAPassword(s *scene) {
 // Styles, script, links, refreshes, forms and redirects stay under the prefix. Nothing is served outside of it.
 func worksUnderAPrefix(s *scene) {
 	s.bury("queue", mailJob("ann"), "mailbox is full")
-	page := Handler(s.engine, &Options{AllowChanges: true})
+	page := localPage(s.engine, &Options{AllowChanges: true})
 	s.mux.Handle("/admin/runnel/", page)
 	s.mux.Handle("/stripped/", http.StripPrefix("/stripped", page))
 	s.mux.Handle("/exact", http.StripPrefix("/exact", page))
@@ -511,7 +511,7 @@ func showsACluster(s *scene) {
 	kit.Must(welcome.Enqueue(ctx, q, "ann", stream.JobID("welcome-17")))(s.t)
 
 	s.resize(390, 844)
-	s.mux.Handle("/", ClientHandler(client, &Options{AllowChanges: true}))
+	s.mux.Handle("/", localPage(client, &Options{AllowChanges: true}))
 	fits := func() {
 		s.t.Helper()
 		kit.Eq(s.t, "width of "+s.eval("location.search"), s.eval("document.documentElement.scrollWidth"), "390")
@@ -542,7 +542,7 @@ func stopsASearch(s *scene, stop func()) {
 	held, release := context.WithCancel(s.t.Context())
 	defer release()
 	hangs, ended := make(chan struct{}, 10), make(chan struct{}, 10)
-	page := Handler(s.engine, &Options{SearchTime: time.Hour, Hide: func(r *stream.Record) {
+	page := localPage(s.engine, &Options{SearchTime: time.Hour, Hide: func(r *stream.Record) {
 		if string(r.Value) == "old tea" {
 			hangs <- struct{}{}
 			<-held.Done()
@@ -579,7 +579,7 @@ func stopsASearch(s *scene, stop func()) {
 
 // Even the page's own origin cannot frame it.
 func refusesFrames(s *scene) {
-	s.mux.Handle("/runnel/", Handler(s.engine, nil))
+	s.mux.Handle("/runnel/", localPage(s.engine, nil))
 	s.mux.HandleFunc("/other", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<p>other") })
 	s.mux.HandleFunc("/frames", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `<iframe src="/other"></iframe><iframe src="/runnel/"></iframe>`)

@@ -25,7 +25,7 @@ func TestChangeOutlastsItsTab(t *testing.T) {
 			ctx, closeTab := context.WithCancel(t.Context())
 			defer closeTab()
 			// With a hidden key among the jobs, the page changes them one by one, and calls Hide before each.
-			h := web.Handler(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
+			h := localPage(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
 				if eng.Metrics().Queues["q"].Cancelled >= closesAfter {
 					closeTab()
 				}
@@ -48,7 +48,7 @@ func TestFailedChange(t *testing.T) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		streamtest.Produce(t, eng, "t", numbered(3)...)
 		killJobs(t, eng, "q", "t", "failed", "failed")
-		h := web.Handler(eng, &web.Options{AllowChanges: true})
+		h := localPage(eng, &web.Options{AllowChanges: true})
 		post := func(address string, wantStatus int, wantText, wantLogged string) {
 			t.Helper()
 			w := serve(t, h, request(t.Context(), http.MethodPost, address))

@@ -62,5 +62,5 @@ func TestClientHandlerOfAWrappedEngine(t *testing.T) {
 	eng := streamtest.New(t)
 	streamtest.CreateTopic(t, eng, "t", 1)
 	streamtest.Produce(t, eng, "t", "coffee")
-	shows(t, get(t, web.ClientHandler(wrapped{eng}, nil), query("topic", "t")), "coffee")
+	shows(t, get(t, localPage(wrapped{eng}, nil), query("topic", "t")), "coffee")
 }

@@ -11,12 +11,11 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 func TestForwarder(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		tags := regexp.MustCompile(`(<[^>]*>\s*)+`)
 		overview := func() string { return tags.ReplaceAllString(get(t, h, "?"), " ") }
 		kit.Eq(t, "shown without a forwarder", strings.Contains(overview(), "Forwarder"), false)

@@ -43,7 +43,7 @@ func TestAdmittedVisitors(t *testing.T) {
 		{"localhost", "127.0.0.1:1", "Via", false},
 	} {
 		for options, want := range map[*web.Options]bool{
-			nil: c.isLocal, {Authenticate: accept}: c.isLocal, {Authenticate: refuse}: false, {AllowRemote: true}: false,
+			nil: false, {Authenticate: accept}: c.isLocal, {Authenticate: refuse}: false, {AllowRemote: true}: false,
 			{AllowRemote: true, Authenticate: accept}: true, {AllowRemote: true, Authenticate: refuse}: false,
 		} {
 			r := request(t.Context(), http.MethodGet, "?")
@@ -79,7 +79,7 @@ func TestChangesAreGuarded(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		fillOddly(t, eng)
 		before := listJobs(t, eng, "q")
-		h, readOnly := web.Handler(eng, &web.Options{AllowChanges: true}), web.Handler(eng, nil)
+		h, readOnly := localPage(eng, &web.Options{AllowChanges: true}), localPage(eng, nil)
 		scheduler := kit.Must(cron.Open(t.Context(), eng, cron.SchedulerConfig{Name: "main"}))(t)
 		kit.Check(t, scheduler.Set(t.Context(), cron.Job{Name: "s", Schedule: "@daily", Topic: "t"}))
 		for _, change := range []string{
@@ -120,7 +120,7 @@ func TestHide(t *testing.T) {
 		withID.Headers = []stream.Header{stream.JobID("secret")}
 		streamtest.ProduceRecords(t, eng, "t", secret, withID)
 		killJobs(t, eng, "q", "t", "failed")
-		h := web.Handler(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
+		h := localPage(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
 			kit.Eq(t, "topic", r.Topic, "t")
 			copy(r.Key, "hidden")
 			copy(r.Value, "hidden")
@@ -158,7 +158,7 @@ func TestChangeLeavesOutHiddenKeys(t *testing.T) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		streamtest.ProduceRecords(t, eng, "t", slices.Repeat([]stream.Record{{Key: []byte("k")}}, 3)...)
 		killJobs(t, eng, "q", "t")
-		h := web.Handler(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
+		h := localPage(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
 			if r.Offset == 1 {
 				r.Key = nil
 			}
@@ -176,7 +176,7 @@ func TestDownload(t *testing.T) {
 	streamtest.CreateTopic(t, eng, "t", 1)
 	value := "<html>" + odd + strings.Repeat("x", 600<<10)
 	streamtest.Produce(t, eng, "t", value)
-	h := web.Handler(eng, nil)
+	h := localPage(eng, nil)
 	w := serve(t, h, request(t.Context(), http.MethodGet, "?topic=t&partition=0&offset=0&download=1"))
 	kit.Eq(t, "is the value", w.Body.String() == value, true)
 	kit.Eq(t, "type", w.Header().Get("Content-Type"), "application/octet-stream")

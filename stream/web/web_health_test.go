@@ -6,14 +6,13 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 // The overview names a failed metadata store until it is reopened, also if more partitions have failed than it lists.
 func TestFailedMetadataStore(t *testing.T) {
 	for offline, figure := range map[int32]string{0: "1 in trouble", 25: "26 in trouble"} {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-			h := web.Handler(eng, nil)
+			h := localPage(eng, nil)
 			streamtest.CreateTopic(t, eng, "t", 25)
 			var lifts []func()
 			for n := range offline {

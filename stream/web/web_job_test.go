@@ -63,7 +63,7 @@ const albumPage = "?queue=q&job=q&partition=0&offset=0"
 func TestWorkflowAndHistory(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 60, "x")
-		h := web.Handler(eng, &web.Options{AllowChanges: true})
+		h := localPage(eng, &web.Options{AllowChanges: true})
 		shows(t, get(t, h, "?queue=q&state=scheduled"), ">waiting<", ">album<", ">photo<", albumPage)
 
 		page := get(t, h, albumPage)
@@ -98,7 +98,7 @@ func TestLargeValuesOfAJobAreShortened(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 10, strings.Repeat("x", 60<<10))
 		for _, address := range []string{albumPage, "?queue=q&state=finished", "?queue=q&job=q&partition=0&offset=4"} {
-			if page := get(t, web.Handler(eng, nil), address); len(page) > 25<<10 {
+			if page := get(t, localPage(eng, nil), address); len(page) > 25<<10 {
 				t.Errorf("%s has %d bytes", address, len(page))
 			}
 		}
@@ -111,7 +111,7 @@ func TestCostOfChildrenAndHistory(t *testing.T) {
 	allocations := func(children int) (byPage []float64) {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			runAlbum(t, eng, children, "x")
-			h := web.Handler(eng, nil)
+			h := localPage(eng, nil)
 			for _, address := range []string{albumPage, "?queue=q&state=finished"} {
 				byPage = append(byPage, testing.AllocsPerRun(3, func() { get(t, h, address) }))
 			}
@@ -133,8 +133,8 @@ func TestCostOfChildrenAndHistory(t *testing.T) {
 func TestHideCoversWorkflows(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 5, "secret")
-		requireLinksWork(t, web.Handler(eng, &web.Options{AllowChanges: true}))
-		h := web.Handler(eng, &web.Options{Hide: func(r *stream.Record) {
+		requireLinksWork(t, localPage(eng, &web.Options{AllowChanges: true}))
+		h := localPage(eng, &web.Options{Hide: func(r *stream.Record) {
 			r.Value = []byte("(hidden)")
 			r.Headers = nil
 		}})
@@ -168,7 +168,7 @@ func TestWorkflowWithOddBytes(t *testing.T) {
 		kit.Check(t, eng.Jobs(odd).Signal(ctx, odd, odd, []byte(odd)))
 		kit.Check(t, kit.Must(q.Receive(ctx, 1))(t)[0].Finish(ctx, []byte(text)))
 		kit.Check(t, q.Reject(ctx, errors.New(odd), kit.Must(q.Receive(ctx, 1))(t)...))
-		requireLinksWork(t, web.Handler(eng, &web.Options{AllowChanges: true}))
+		requireLinksWork(t, localPage(eng, &web.Options{AllowChanges: true}))
 	})
 }
 
@@ -176,7 +176,7 @@ func TestWorkflowWithOddBytes(t *testing.T) {
 func TestHideGetsNoValueThatIsCut(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 3, "secret"+strings.Repeat("x", 2000))
-		h := web.Handler(eng, &web.Options{Hide: func(r *stream.Record) {
+		h := localPage(eng, &web.Options{Hide: func(r *stream.Record) {
 			if json.Valid(r.Value) {
 				r.Value = []byte("(hidden)")
 			}

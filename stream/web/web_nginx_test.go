@@ -135,7 +135,7 @@ func TestNginx(t *testing.T) {
 		}
 	})
 	t.Run("the proxy's login", func(t *testing.T) {
-		p := startNginx(t, locationWithLogin, web.Handler(eng, nil))
+		p := startNginx(t, locationWithLogin, localPage(eng, nil))
 		p.expect("GET", records, "", http.StatusUnauthorized, "")
 		p.expect("GET", records, "sesame", http.StatusOK, "a private value")
 	})

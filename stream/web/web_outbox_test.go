@@ -10,13 +10,12 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 // The module stream/outbox/drivers has the same with a real relay.
 func TestOutbox(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		kit.Eq(t, "shown without a relay", strings.Contains(get(t, h, "?"), "Outbox"), false)
 		now := time.Now()
 		for _, c := range []struct {

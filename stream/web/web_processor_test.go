@@ -15,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 // newMeter returns a processor whose records are seconds since 1970. It is stuck on 0, and 1 sets a timer that has no handler.
@@ -41,7 +40,7 @@ func newMeter(t *testing.T, c stream.Client, address string) *state.Processor {
 // has written stays text.
 func TestProcessor(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		kit.Eq(t, "shown without a processor", strings.Contains(get(t, h, "?"), "Processor "), false)
 		streamtest.CreateTopic(t, eng, "events", 1)
 		stop := streamtest.Go(t, newMeter(t, eng, "").Run)
@@ -89,7 +88,7 @@ func TestProcessorOnACluster(t *testing.T) {
 			t.Cleanup(func() { kit.Check(t, c.Close()) })
 			streamtest.Go(t, newMeter(t, c, address).Run)
 			time.Sleep(10 * time.Second)
-			pages = append(pages, web.ClientHandler(c, nil))
+			pages = append(pages, localPage(c, nil))
 		}
 		owner, standby := get(t, pages[0], "?"), get(t, pages[1], "?")
 		shows(t, owner, "Processor stuck", "<dd>events-0 offset 1, for ", ">meter.dead</a>")
@@ -102,7 +101,7 @@ func TestProcessorOnACluster(t *testing.T) {
 // The card says how far each input is behind. Neither a wait within MaxDelay nor a drained clock in the future is trouble.
 func TestProcessorInputs(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		p := kit.Must(state.New(eng, state.Config{Name: "shop", Strict: true}))(t)
 		hours := state.Window[int]{Name: "hours", Size: time.Hour}
 		hours.Handle(p, nil)

@@ -2,6 +2,9 @@ package web_test
 
 import (
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -9,44 +12,33 @@ import (
 	"github.com/runnelmq/runnel/stream/web"
 )
 
-// A page without Authenticate refuses what only a proxy sends, and names it. With Authenticate, that function decides.
-func TestSignsOfAProxy(t *testing.T) {
+// A page without Authenticate refuses every request, and says what to do. This proxy sends nothing that a local browser would not.
+func TestPageWithoutLoginRefusesEveryRequest(t *testing.T) {
 	eng := streamtest.New(t)
-	open := web.Handler(eng, nil)
-	guarded := web.Handler(eng, &web.Options{Authenticate: func(http.ResponseWriter, *http.Request) bool { return true }})
-	for _, sign := range []string{"HTTP/1.0", "X-Forwarded-Proto", "X-Original-Uri", "X-Envoy-Internal", "Cf-Ray"} {
-		r := request(t.Context(), http.MethodGet, "?")
-		if sign == "HTTP/1.0" {
-			r.ProtoMinor = 0
-		} else {
-			r.Header.Set(sign, "1")
-		}
-		w := serve(t, open, r)
-		kit.Eq(t, sign, w.Code, http.StatusForbidden)
-		shows(t, w.Body.String(), sign, "web.WithPassword")
-		kit.Eq(t, sign+" with Authenticate", serve(t, guarded, r).Code, http.StatusOK)
+	streamtest.CreateTopic(t, eng, "t", 1)
+	streamtest.Produce(t, eng, "t", "a private value")
+	throughProxy := func(page http.Handler) *httptest.ResponseRecorder {
+		server := httptest.NewServer(page)
+		defer server.Close()
+		target := kit.Must(url.Parse(server.URL))(t)
+		proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }}
+		r := httptest.NewRequest(http.MethodGet, "/?topic=t", nil)
+		r.SetBasicAuth("", "sesame")
+		return serve(t, proxy, r)
 	}
-}
 
-// The headers with which a proxy names the user that it has logged in are no reason to refuse a request. Nor do they excuse
-// another sign of a proxy, since one without a login passes them on from any visitor.
-func TestHeadersOfALogin(t *testing.T) {
-	h := web.Handler(streamtest.New(t), nil)
-	for _, name := range []string{"Authorization", "Remote-User", "X-Forwarded-User", "X-Forwarded-Email"} {
-		r := request(t.Context(), http.MethodGet, "?")
-		r.Header.Set(name, "ann")
-		kit.Eq(t, name, serve(t, h, r).Code, http.StatusOK)
-		r.ProtoMinor = 0
-		kit.Eq(t, name+" with HTTP/1.0", serve(t, h, r).Code, http.StatusForbidden)
-		r.ProtoMinor = 1
-		r.Header.Set("X-Forwarded-Proto", "https")
-		kit.Eq(t, name+" with X-Forwarded-Proto", serve(t, h, r).Code, http.StatusForbidden)
+	for _, page := range []http.Handler{web.Handler(eng, nil), web.Handler(eng, &web.Options{}), web.ClientHandler(connect(t, eng), nil)} {
+		for _, w := range []*httptest.ResponseRecorder{throughProxy(page), serve(t, page, request(t.Context(), http.MethodGet, "?"))} {
+			kit.Eq(t, "status", w.Code, http.StatusForbidden)
+			shows(t, w.Body.String(), "web.WithPassword")
+		}
 	}
+	shows(t, throughProxy(web.Handler(eng, web.WithPassword("sesame"))).Body.String(), "a private value")
 }
 
 // Local clients need not be browsers, and a request that a test has built by hand has no version.
 func TestLocalClients(t *testing.T) {
-	h := web.Handler(streamtest.New(t), nil)
+	h := localPage(streamtest.New(t), nil)
 	for _, version := range [][2]int{{1, 1}, {2, 0}, {0, 0}} {
 		r := request(t.Context(), http.MethodGet, "?")
 		r.ProtoMajor, r.ProtoMinor = version[0], version[1]

@@ -14,14 +14,13 @@ import (
 	"github.com/runnelmq/runnel/internal/test/memstore"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 // The overview shows the lag of the remote copy, and its error as text for as long as that lasts.
 func TestRemoteCopy(t *testing.T) {
 	store := memstore.New().View()
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		kit.Check(t, eng.WaitRemote(t.Context()))
 		shows(t, get(t, h, "?"), "Healthy", "Remote copy", "working")
 
@@ -34,7 +33,7 @@ func TestRemoteCopy(t *testing.T) {
 		time.Sleep(time.Minute)
 		shows(t, get(t, h, "?"), "Healthy", "working")
 
-		without := get(t, web.Handler(streamtest.New(t), nil), "?")
+		without := get(t, localPage(streamtest.New(t), nil), "?")
 		kit.Eq(t, "shown without a copy", strings.Contains(without, "Remote copy"), false)
 	}, streamtest.WithRemote(stream.Remote{Store: store}))
 }
@@ -44,7 +43,7 @@ func TestStandby(t *testing.T) {
 	store := memstore.New()
 	writersView := store.View()
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, get(t, h, "?"), "<dt>Standby</dt><dd>none")
 		time.Sleep(10 * time.Second) // so that the standby replaces no note at the instant at which the writer reads it
 		view := store.View()

@@ -11,12 +11,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/streamtest"
-	"github.com/runnelmq/runnel/stream/web"
 )
 
 func TestSchedules(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, get(t, h, "?"), "Schedules")
 		shows(t, get(t, h, "?list=schedules"), "No recurring job yet")
 

@@ -27,7 +27,7 @@ func TestSearchLimits(t *testing.T) {
 		}
 		slowly := func(*stream.Record) { time.Sleep(time.Second) }
 		for _, o := range []web.Options{{SearchBytes: 1}, {SearchTime: time.Second, Hide: slowly}} {
-			h := web.Handler(eng, &o)
+			h := localPage(eng, &o)
 			for _, address := range []string{searchAll, searchAll + "&since=2h"} {
 				shows(t, get(t, h, address), "Continue")
 				requireEachOnce(t, address, collect(t, h, address, rowLinks), 60)
@@ -43,7 +43,7 @@ func TestSearchFields(t *testing.T) {
 			streamtest.ProduceRecords(t, eng, "t", stream.Record{Key: []byte(key)})
 			time.Sleep(time.Hour)
 		}
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		for field, want := range map[[2]string]int{
 			{"key", `"\x00\x01"`}: 1, {"key", "key"}: 1, {"key", "ke"}: 0, {"text", "KE"}: 2, {"offset", "1"}: 1,
 			{"since", "90m"}: 1, {"since", "2000-01-01 00:30"}: 2, {"since", "946684800000"}: 3, {"offset", "3"}: 0,
@@ -65,7 +65,7 @@ func TestTwoSearchesAtATime(t *testing.T) {
 			time.Sleep(time.Hour)
 		}
 		var seen atomic.Int64
-		h := web.Handler(eng, &web.Options{Hide: func(*stream.Record) {
+		h := localPage(eng, &web.Options{Hide: func(*stream.Record) {
 			seen.Add(1)
 			time.Sleep(10 * time.Millisecond)
 		}})

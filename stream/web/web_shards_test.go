@@ -52,7 +52,7 @@ func TestShardsOnSeveralInstances(t *testing.T) {
 		for i := range 3 {
 			c := connect(t, eng)
 			runShards(t, c, fmt.Sprint("host-", i), 3)
-			instances = append(instances, web.ClientHandler(c, nil))
+			instances = append(instances, localPage(c, nil))
 		}
 		for partition := range int32(3) {
 			sendToShard(t, eng, partition, "bad")
@@ -62,7 +62,7 @@ func TestShardsOnSeveralInstances(t *testing.T) {
 		streamtest.Go(t, kit.Must(state.New(reader, state.Config{Name: "meter", ReadOnly: true}))(t).Run)
 		time.Sleep(5 * time.Second)
 
-		others := []http.Handler{web.Handler(eng, nil), web.ClientHandler(connect(t, eng), nil), web.ClientHandler(reader, nil)}
+		others := []http.Handler{localPage(eng, nil), localPage(connect(t, eng), nil), localPage(reader, nil)}
 		for _, h := range slices.Concat(instances, others) {
 			shows(t, read(t, h, "?processor=meter"), "Shards 3 Lag 4", "Dead letters 3", "Keys Clock 2 ")
 			shows(t, get(t, h, "?processor=meter"), `<progress value="4" max="4"`)
@@ -85,7 +85,7 @@ func TestShardsWithAHotOne(t *testing.T) {
 		count := kit.Size(18, 256)
 		_, stop := runShards(t, eng, "host", count)
 		sendToShard(t, eng, 17, "0", "1")
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, read(t, h, "?processor=meter"), "Keys Clock 17 stuck on events-17 offset 0 this instance 2 ", fmt.Sprint("Show all ", count))
 		stop()
 		sendToShard(t, eng, 16, "1", "1", "1")
@@ -112,7 +112,7 @@ func TestShardsWithTheSameKeys(t *testing.T) {
 			want = append(want, fmt.Sprint(i))
 		}
 		for _, options := range []*web.Options{nil, {Hide: func(*stream.Record) {}}} {
-			h := web.Handler(eng, options)
+			h := localPage(eng, options)
 			kit.Eq(t, "values", collect(t, h, "?processor=meter&table=totals", excerpts), want)
 			shows(t, read(t, h, "?processor=meter&key=k001"), "k001 shard 0 3", "k001 shard 2 5")
 			records := read(t, h, query("topic", "_runnel_state.meter", "search", "records", "key", "k001"))

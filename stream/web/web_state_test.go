@@ -113,8 +113,8 @@ func TestStateOfAKey(t *testing.T) {
 			shows(t, read(t, h, "?list=processors"), "shop "+status+" "+lag+" 2 2 1970-01-01 02:00")
 			shows(t, read(t, h, "?processor=shop"), "shop "+status, "Lag "+lag+" offsets", "Lag sales", "hours Size 1h, Step 1h 2 entries")
 		}
-		local, remote := web.Handler(eng, nil), web.ClientHandler(connect(t, eng), &web.Options{ShowState: true})
-		byDefault := web.ClientHandler(connect(t, eng), nil)
+		local, remote := localPage(eng, nil), localPage(connect(t, eng), &web.Options{ShowState: true})
+		byDefault := localPage(connect(t, eng), nil)
 		for _, address := range []string{"?find=ann", "?processor=shop", "?processor=shop&key=ann", "?processor=shop&table=totals",
 			"?processor=shop&records=dead"} {
 			page := serve(t, byDefault, request(t.Context(), http.MethodGet, address)).Body.String()
@@ -144,7 +144,7 @@ func TestStateOfAReader(t *testing.T) {
 		_, stop := runShop(t, connect(t, eng))
 		streamtest.Go(t, kit.Must(state.New(eng, state.Config{Name: "shop", ReadOnly: true}))(t).Run)
 		time.Sleep(time.Second)
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, read(t, h, "?"), "Processor shop reader Owner till-1 Clock")
 		shows(t, read(t, h, "?processor=shop"), "shop reader", "Lag 0 offsets")
 
@@ -174,7 +174,7 @@ func TestStatePages(t *testing.T) {
 			large.Put(tx, "", odd)
 		})
 		for _, o := range []*web.Options{nil, {Hide: func(*stream.Record) {}}} {
-			h := web.Handler(eng, o)
+			h := localPage(eng, o)
 			more := find(regexp.MustCompile(`href="([^"]*)">More of`), get(t, h, "?processor=shop&key=ann"))
 			kit.Eq(t, "collections with more", len(more), 2)
 			for _, address := range append(more, query("processor", "shop", "table", odd)) {
@@ -224,7 +224,7 @@ func TestStateLettersAreSearchedInSteps(t *testing.T) {
 		lastLinks := regexp.MustCompile(`(?s)class="progress over".*?rel="next" href="([^"]*)"`)
 		for _, c := range []stream.Client{eng, connect(t, eng)} {
 			for _, limit := range []int64{1000, 0} {
-				h := web.ClientHandler(c, &web.Options{ShowState: true, SearchBytes: limit})
+				h := localPage(c, &web.Options{ShowState: true, SearchBytes: limit})
 				var found []string
 				for next := []string{"?processor=shop&records=dead&key=ann"}; len(next) > 0; {
 					page := get(t, h, next[0])
@@ -235,7 +235,7 @@ func TestStateLettersAreSearchedInSteps(t *testing.T) {
 				slices.Sort(found)
 				kit.Eq(t, "dead letters", found, want)
 			}
-			shows(t, read(t, web.ClientHandler(c, &web.Options{ShowState: true, SearchBytes: 1}), "?processor=shop&key=eve"),
+			shows(t, read(t, localPage(c, &web.Options{ShowState: true, SearchBytes: 1}), "?processor=shop&key=eve"),
 				"Found 0 dead letters in the newest 16 of 3,002 offsets. There may be older ones.", "an open transaction holds back")
 		}
 	})
@@ -270,7 +270,7 @@ func TestStateIsHidden(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				sell(t, eng, sale{"secret", "secret", 7200}, sale{"secret", "tea", 1}, sale{"secret", "bad", 7200})
 				p, _ := runShop(t, eng)
-				h := web.Handler(eng, &web.Options{Hide: hide})
+				h := localPage(eng, &web.Options{Hide: hide})
 				for address, w := range crawl(t, h) {
 					if body := w.Body.String(); strings.Contains(body, "secret") || strings.Contains(body, "73 65 63 72") {
 						t.Errorf("%s shows the secret", address)
@@ -299,7 +299,7 @@ func TestStateHidesOneTable(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		sell(t, eng, sale{"ann", "tea", 7200})
 		runShop(t, eng)
-		h := web.Handler(eng, &web.Options{Hide: func(r *stream.Record) {
+		h := localPage(eng, &web.Options{Hide: func(r *stream.Record) {
 			if slices.ContainsFunc(r.Headers, func(h stream.Header) bool { return h.Key == "runnel.state" && string(h.Value) == "totals" }) {
 				r.Value = []byte("xxx")
 			}
@@ -319,7 +319,7 @@ func TestLargeStateIsLoadedOnRequest(t *testing.T) {
 				totals.Put(tx, fmt.Sprint(i), i)
 			}
 		})
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, read(t, h, "?find=77"), "totals 77 77")
 		stop()
 		shows(t, read(t, h, "?processor=shop"), "Load the state")
@@ -339,7 +339,7 @@ func TestDamagedState(t *testing.T) {
 		checkpoint := records[len(records)-1].Offset
 		kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{{Topic: shopState}: checkpoint}))
 
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		for address, rest := range map[string]string{
 			"?processor=shop": "Lag 0", "?processor=shop&key=ann": "not for sale", "?processor=shop&table=totals": "", "?find=ann": "1 not searched",
 		} {
@@ -357,7 +357,7 @@ func TestStateBehindAnOpenTransaction(t *testing.T) {
 		txn := kit.Must(producer.Begin(t.Context()))(t)
 		kit.Must(txn.ProduceSync(t.Context(), &stream.Record{Topic: shopState, Key: []byte("any")}))(t)
 		began := time.Now()
-		shows(t, read(t, web.Handler(eng, nil), "?processor=shop"), "a transaction is open there")
+		shows(t, read(t, localPage(eng, nil), "?processor=shop"), "a transaction is open there")
 		kit.Eq(t, "it has opened soon", time.Since(began) < 5*time.Second, true)
 	})
 }

@@ -46,7 +46,7 @@ func TestEveryLinkWithOddBytes(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		fillOddly(t, eng)
 		before := listJobs(t, eng, "q")
-		h := web.Handler(eng, &web.Options{Name: odd, AllowChanges: true})
+		h := localPage(eng, &web.Options{Name: odd, AllowChanges: true})
 		search := query("topic", "t", "search", "records", "text", odd)
 		requireLinksWork(t, h, search, query("list", "groups", "filter", odd))
 		kit.Eq(t, "jobs", listJobs(t, eng, "q"), before)
@@ -61,13 +61,13 @@ func TestQueueShowsKafkaClients(t *testing.T) {
 		killJobs(t, eng, "q", "t")
 		remote := member.External{ID: odd, ClientID: "mailer", Host: "/127.0.0.1"}
 		kit.Must(internals.Broker(eng).Queues().Queue("q").JoinExternal(t.Context(), queue.ExternalJoin{External: remote}))(t)
-		shows(t, get(t, web.Handler(eng, nil), query("queue", "q")), "Workers", "mailer")
+		shows(t, get(t, localPage(eng, nil), query("queue", "q")), "Workers", "mailer")
 	})
 }
 
 func TestEmptyAndClosedEngine(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		requireLinksWork(t, h)
 		shows(t, get(t, h, "?"), "No topic yet", "No queue yet", "No group yet")
 		streamtest.CreateTopic(t, eng, "t", 2)
@@ -98,7 +98,7 @@ func TestDamagedPartitions(t *testing.T) {
 			killJobs(t, eng, "q", "t", "failed")
 			joinGroup(t, eng, "g", "", "t")
 			defer harm(t, eng)()
-			h := web.Handler(eng, nil)
+			h := localPage(eng, nil)
 			for address, w := range crawl(t, h) {
 				if w.Code >= 500 && !strings.Contains(address, "partition=0") {
 					t.Errorf("%s, %s: status %d: %s", name, address, w.Code, w.Body)
@@ -127,7 +127,7 @@ func TestGapsAndAbortedRecords(t *testing.T) {
 		kit.Must(txn.ProduceSync(ctx, &stream.Record{Topic: "t", Key: []byte("k"), Value: []byte("v")}))(t)
 		kit.Check(t, txn.Abort(ctx))
 		streamtest.ProduceRecords(t, eng, "t", stream.Record{Key: []byte("k")})
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		requireLinksWork(t, h)
 		const record = "?topic=t&partition=0&offset="
 		shows(t, get(t, h, record+"9"), "offset 9 holds no record")
@@ -161,7 +161,7 @@ func TestPagesReachEachRowOnce(t *testing.T) {
 			killJobs(t, eng, "queue"+name, "more0")
 			kit.Check(t, eng.Admin().SetOffsets(t.Context(), "group"+name, stream.Offsets{{Topic: "t"}: {Offset: 1}}))
 		}
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		tableRows := regexp.MustCompile(`<th><a href="([^"]*)"`)
 		partitionRows := regexp.MustCompile(`aria-label="Partition (\d+)"`)
 		jobRows := regexp.MustCompile(`">(t-0 · \d+)</a>`)
@@ -191,7 +191,7 @@ func TestChangesHitTheirSelection(t *testing.T) {
 			streamtest.CreateTopic(t, eng, "t", 1)
 			streamtest.Produce(t, eng, "t", numbered(4)...)
 			killJobs(t, eng, "q", "t", "no user 1001", "evil \x1b\u202e", "no user 2002")
-			h := web.Handler(eng, &web.Options{AllowChanges: true})
+			h := localPage(eng, &web.Options{AllowChanges: true})
 			addresses := find(links, get(t, h, "?queue=q&state=dead"))
 			at := slices.IndexFunc(addresses, regexp.MustCompile(c.button).MatchString)
 			if at < 0 {
@@ -216,7 +216,7 @@ func TestChangeAsksAgainAfterABurst(t *testing.T) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		streamtest.Produce(t, eng, "t", numbered(3)...)
 		killJobs(t, eng, "q", "t")
-		h := web.Handler(eng, &web.Options{AllowChanges: true})
+		h := localPage(eng, &web.Options{AllowChanges: true})
 		confirmAfterBurst := func(question string) string {
 			streamtest.Produce(t, eng, "t", numbered(20)...)
 			w := serve(t, h, request(t.Context(), http.MethodPost, find(forms, question)[0]))
@@ -235,7 +235,7 @@ func TestChartsAndRefresh(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "t", 1)
 		streamtest.Produce(t, eng, "t", numbered(99)...)
-		h := web.Handler(eng, nil)
+		h := localPage(eng, nil)
 		shows(t, get(t, h, "?"), "grows while the page is open", `data-refresh="1000"`)
 		time.Sleep(2 * time.Second)
 		streamtest.Produce(t, eng, "t", numbered(14)...)
@@ -245,7 +245,7 @@ func TestChartsAndRefresh(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		shows(t, get(t, h, "?"), "grows while the page is open")
 
-		slow := web.Handler(eng, &web.Options{Hide: func(*stream.Record) { time.Sleep(2 * time.Millisecond) }})
+		slow := localPage(eng, &web.Options{Hide: func(*stream.Record) { time.Sleep(2 * time.Millisecond) }})
 		shows(t, get(t, slow, "?topic=t"), `data-refresh="3000"`) // the first answer may have opened logs
 		refresh := request(t.Context(), http.MethodGet, "?topic=t")
 		refresh.Header.Set("Runnel-Refresh", "tail")
@@ -287,7 +287,7 @@ func FuzzQuery(f *testing.F) {
 	fillOddly(f, eng)
 	sell(f, eng, sale{Customer: "ann", Second: 3600}, sale{Customer: "ann", Second: 1})
 	runShop(f, eng)
-	h := web.Handler(eng, &web.Options{AllowChanges: true})
+	h := localPage(eng, &web.Options{AllowChanges: true})
 	f.Fuzz(func(t *testing.T, address string) {
 		if w := serve(t, h, request(t.Context(), http.MethodGet, address)); w.Code >= 500 {
 			t.Fatalf("%q: status %d: %s", address, w.Code, w.Body)

@@ -16,7 +16,8 @@ import (
 )
 
 func pageOf(t *testing.T, c stream.Client, hide func(*stream.Record)) *shop {
-	return &shop{t: t, client: c, site: New(Config{Use: UseClient(c), Logger: slog.New(slog.DiscardHandler), AllowChanges: true, Hide: hide})}
+	config := Config{Use: UseClient(c), Logger: slog.New(slog.DiscardHandler), Authenticate: admitAll, AllowChanges: true, Hide: hide}
+	return &shop{t: t, client: c, site: New(config)}
 }
 
 // The page of a cluster names the keeper and the workers, shows a job's record through Hide, and claims nothing of topics or disks.

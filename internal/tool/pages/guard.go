@@ -26,14 +26,12 @@ func (s *Site) admit(w http.ResponseWriter, r *http.Request) bool {
 		http.Error(w, reason, http.StatusForbidden)
 		return false
 	}
-	if s.config.Authenticate != nil {
-		watched := &watchedWriter{ResponseWriter: w}
-		if !s.config.Authenticate(watched, r) {
-			if !watched.hasAnswer {
-				http.Error(w, "You are not allowed to see this page.", http.StatusForbidden)
-			}
-			return false
+	watched := &watchedWriter{ResponseWriter: w}
+	if !s.config.Authenticate(watched, r) {
+		if !watched.hasAnswer {
+			http.Error(w, "You are not allowed to see this page.", http.StatusForbidden)
 		}
+		return false
 	}
 
 	switch isChange := r.Method == http.MethodPost; {
@@ -51,12 +49,12 @@ func (s *Site) admit(w http.ResponseWriter, r *http.Request) bool {
 // refusal says why a request is refused whatever its credentials, or returns "".
 func (s *Site) refusal(r *http.Request) string {
 	switch {
+	case s.config.Authenticate == nil: // a proxy on this machine can look just like a local browser
+		return "The page has no login, so it answers no request. The program has to use web.WithPassword, or set Options.Authenticate."
 	case s.invalidOrigin != nil:
 		return "The program's TrustedOrigins are wrong, so the page answers no request: " + s.invalidOrigin.Error()
 	case s.origins.Check(r) != nil:
 		return s.originRefusal(r)
-	case s.config.AllowRemote && s.config.Authenticate == nil:
-		return "The program has set AllowRemote without Authenticate, so the page answers no request."
 	case s.config.AllowRemote:
 		return ""
 	case !isLoopbackAddress(hostOf(r.RemoteAddr)):
@@ -64,8 +62,10 @@ func (s *Site) refusal(r *http.Request) string {
 	case !isLoopbackName(hostOf(r.Host)): // another site can point its name at 127.0.0.1
 		return "This page answers only as localhost, 127.0.0.1 or [::1]." + s.remoteAdvice()
 	}
-	if sign := s.proxySign(r); sign != "" { // a proxy on this machine makes every peer look local
-		return "This page does not answer through a proxy, and the request " + sign + "." + s.remoteAdvice()
+	for _, name := range forwardingHeaders { // a proxy on this machine makes every peer look local
+		if len(r.Header.Values(name)) > 0 {
+			return "This page does not answer through a proxy, and the request has the header " + name + "." + s.remoteAdvice()
+		}
 	}
 	return ""
 }

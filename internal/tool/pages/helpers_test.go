@@ -49,7 +49,7 @@ func eachShop(t *testing.T, config stream.QueueConfig, test func(*shop)) {
 		synctest.Test(t, func(t *testing.T) {
 			silent := slog.New(slog.DiscardHandler)
 			s := &shop{t: t, client: connect(t, kind)}
-			s.site = New(Config{Use: UseClient(s.client), Logger: silent, AllowChanges: true})
+			s.site = New(Config{Use: UseClient(s.client), Logger: silent, Authenticate: admitAll, AllowChanges: true})
 			s.queue = kit.Must(job.Open(t.Context(), s.client, job.Config{
 				Name: "q", Workers: 4, Queue: config, Topic: stream.TopicConfig{Partitions: 1}, Logger: silent,
 			}))(t)
@@ -229,3 +229,5 @@ func (s *shop) confirm(question string, fields ...string) string {
 	}
 	return fmt.Sprint(w.Code, " ", textOf(w.Body.String()))
 }
+
+func admitAll(http.ResponseWriter, *http.Request) bool { return true }

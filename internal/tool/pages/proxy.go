@@ -2,54 +2,14 @@ package pages
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"unicode"
 )
 
-// forwardingHeaders show that a request comes through a proxy, even for a page with Authenticate. Do not add to the list: programs run
-// such a page without AllowRemote behind proxies that send other headers.
+// forwardingHeaders show that a request comes through a proxy, which a page without AllowRemote refuses.
 var forwardingHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"}
-
-// proxyHeaderPrefixes begin the names of further headers that proxies and tunnels add, and that no browser sends.
-var proxyHeaderPrefixes = []string{
-	"X-Forwarded-", "X-Original-", "X-Envoy-", "X-Client-Ip", "X-Cluster-Client-Ip", "True-Client-Ip", "X-Varnish",
-	"X-Amzn-Trace-Id", "Cdn-Loop", "Cf-", "Fly-", "Tailscale-",
-}
-
-// loginHeaders name the user that a proxy has logged in, so proxySign does not count them as signs of a proxy that admits all
-// visitors. But they do not prove a login either, since a proxy without a login passes them on from any visitor. So they do not cancel
-// any other sign.
-var loginHeaders = []string{
-	"X-Forwarded-User", "X-Forwarded-Email", "X-Forwarded-Groups", "X-Forwarded-Preferred-Username",
-	"X-Forwarded-Access-Token",
-}
-
-// proxySign returns the evidence that a request has come through a proxy, such as "has the header Via", or "" if there is none.
-func (s *Site) proxySign(r *http.Request) string {
-	for _, name := range forwardingHeaders {
-		if len(r.Header.Values(name)) > 0 {
-			return "has the header " + name
-		}
-	}
-	if s.config.Authenticate != nil {
-		return ""
-	}
-
-	if r.ProtoMajor == 1 && r.ProtoMinor == 0 { // nginx's default
-		return "uses HTTP/1.0"
-	}
-	for _, name := range slices.Sorted(maps.Keys(r.Header)) {
-		beginsName := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
-		if slices.ContainsFunc(proxyHeaderPrefixes, beginsName) && !slices.Contains(loginHeaders, name) {
-			return "has the header " + name
-		}
-	}
-	return ""
-}
 
 // ParseOrigin returns an origin as a browser writes it into the header Origin: in lower case, without the scheme's
 // default port and without a final slash.
@@ -97,7 +57,7 @@ func (s *Site) originRefusal(r *http.Request) string {
 	}
 	advice := " Behind a proxy, pass on the header Host with its port (nginx: proxy_set_header Host $http_host;)"
 	if !s.config.AllowRemote {
-		advice += " and set AllowRemote and Authenticate"
+		advice += " and set AllowRemote"
 	}
 	return mismatch + advice + ", or name the page's own origin in TrustedOrigins."
 }
@@ -107,5 +67,5 @@ func (s *Site) remoteAdvice() string {
 	if s.config.OriginFlag != "" {
 		return " Behind a proxy, name the page's own origin with " + s.config.OriginFlag + "."
 	}
-	return " To serve more, the program has to use web.WithPassword, or set AllowRemote and Authenticate."
+	return " To serve more, the program has to use web.WithPassword, or set AllowRemote."
 }

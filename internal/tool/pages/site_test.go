@@ -25,7 +25,7 @@ func TestQueuesOnEachBackend(t *testing.T) {
 			c := connect(t, kind)
 			ctx := t.Context()
 			q := withJobs(t, c)
-			site := New(Config{Use: UseClient(c), Logger: slog.New(slog.DiscardHandler), AllowChanges: true})
+			site := New(Config{Use: UseClient(c), Logger: slog.New(slog.DiscardHandler), Authenticate: admitAll, AllowChanges: true})
 			shows := func(query string, texts ...string) {
 				t.Helper()
 				request := httptest.NewRequest("GET", "http://localhost/?"+query, nil)
