@@ -81,9 +81,9 @@ func Open(dir string, o *Options) (*Engine, error) { return OpenContext(context.
 //
 // If the remote copy is ahead of the directory, OpenContext downloads only what the directory lacks, and changes the directory
 // only when the download is complete. If the copy does not include all of the directory's data, the directory's data is moved to
-// the subdirectory superseded/, replacing what was there. If the disk has no room for both the old and the new data, superseded/
-// gets only the records that the copy lacks. If the copy is damaged and the directory has all of its data, the directory opens
-// and repairs the copy.
+// the subdirectory superseded/. If the disk has no room for both the old and the new data, superseded/ gets only the records
+// that the copy lacks. Such records stay there through later takeovers, until you delete them. If the copy is damaged and the
+// directory has all of its data, the directory opens and repairs the copy.
 //
 // Without Remote.Sync, the last writer's own directory opens even while the store is down, within seconds. If that writer had
 // closed cleanly or had a standby, OpenContext first tries to reach the store for Options.LockTimeout or three times

@@ -53,11 +53,10 @@ type Remote struct {
 	// Store holds the copy. It is required, and must not be shared with another engine. See package remote/bucket for S3.
 	Store remote.Store
 	// Name names the service, in up to 255 bytes. The name is stored in the copy, and Open refuses an instance with a different
-	// name or none. With a name, Open also refuses an empty store if the directory already belongs to a copy, which catches a
-	// mistyped prefix. Without a name, Open only logs a warning in that case.
+	// name or none.
 	Name string
-	// Move lets a directory that already belongs to a copy start a new copy in an empty store. Stop the other instances first,
-	// and set it for one start only.
+	// Move lets a directory that already belongs to a copy start a new copy in an empty store. Without it, Open takes that for a
+	// mistyped prefix, and returns ErrInvalidConfig. Stop the other instances first, and set it for one start only.
 	Move bool
 	// Sync makes each call that promises durability wait until the store has its effect, so that nothing acknowledged is lost
 	// with the machine. While the store is unreachable, those calls wait and jobs stop. Without Sync no call waits, and losing

@@ -260,7 +260,7 @@ func TestRemoteClaimNeedsItsCheck(t *testing.T) {
 }
 
 // A writer that alone is cut off goes on, and closes once it reaches the store. Its later writes end in superseded/, and
-// it is logged when they replace earlier ones. (R4, R7)
+// stay there through the next takeover. (R4, R7)
 func TestRemoteWriterCutOff(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
 		writer := s.firstWriter(stream.Remote{})
@@ -279,7 +279,8 @@ func TestRemoteWriterCutOff(t *testing.T) {
 			writer = s.instanceOn(writer.kill(), stream.Remote{}).open()
 			kit.Eq(t, "notes", writer.notes(), append(before, 20+round))
 			kit.Eq(t, "R7: superseded", notesIn(t, writer.disk, supersededDir), append(before, 10+round))
-			kit.Eq(t, "warned of the removal", strings.Contains(writer.log.String(), "moved aside before"), round == 1)
+			earlier, _ := writer.disk.List(path.Join(supersededDir, "earlier/1", datadir.Topics))
+			kit.Eq(t, "R7: the first round's records are kept", len(earlier) > 0, round == 1)
 		}
 	})
 }

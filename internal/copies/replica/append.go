@@ -77,20 +77,10 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 	close(w.claimed)
 	w.heartbeats.Go(w.sendHeartbeats)
 	w.o.Logger.Info("writing to the remote copy", "term", w.term, "sync", w.o.Sync, "probation", h.Probation)
-	w.explainClaim()
-	return nil
-}
-
-// explainClaim warns of settings that may be a mistake.
-func (w *Writer) explainClaim() {
-	isNewCopy := w.previous.Number == 0
-	switch {
-	case isNewCopy && w.local.knowsACopy() && !w.o.Move:
-		w.o.Logger.Warn("the directory belongs to another remote copy, but begins a new one in this empty store or prefix; " +
-			"if that is a mistake, another instance may write to the old one. Set Remote.Name to have that refused")
-	case !isNewCopy && w.o.Move:
+	if w.o.Move && previous.Number > 0 {
 		w.o.Logger.Warn("Remote.Move is no longer needed, and lets a mistake in the prefix go unnoticed")
 	}
+	return nil
 }
 
 func (w *Writer) createClaim(ctx context.Context, h *header) (*increment, error) {

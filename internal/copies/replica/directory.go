@@ -76,7 +76,7 @@ func (l local) check(head *header, s *Settings) error {
 	case head.Service != "" && head.Service != s.Name && !s.Rewinds:
 		return fmt.Errorf("%w: the remote copy belongs to the service %q, and Remote.Name is %q; each service needs a prefix of its own",
 			kafka.ErrInvalidConfig, head.Service, s.Name)
-	case head.Number == 0 && l.knowsACopy() && s.Name != "" && !s.Move:
+	case head.Number == 0 && l.knowsACopy() && !s.Move:
 		return fmt.Errorf("%w: the directory belongs to a remote copy, but this store or prefix is empty; correct it, or stop all "+
 			"other instances and set Remote.Move to begin a new copy", kafka.ErrInvalidConfig)
 	case !l.hasData() || head.Number == 0:
@@ -123,7 +123,7 @@ func hasUncopiedParts(dir datadir.Dir) bool {
 	})
 }
 
-// supersede moves the data of a directory to superseded/, which must not exist. There the data can be opened as a directory of its own.
+// supersede moves the data of a directory to superseded/, which has been vacated. There the data can be opened as a directory of its own.
 func supersede(dir datadir.Dir) error {
 	text, err := datadir.ReadText(dir.FS, dir.Join(datadir.FileRunnel))
 	if err != nil {

@@ -32,27 +32,37 @@ func (s *standby) replaceData(ctx context.Context, d *download) error {
 	spooled := size(datadir.RemotePins)
 	// A confirmed release would prove less than the claim, since the object store may have lost it afterwards.
 	isContinued := s.local.unchanged && next.Number > 0 && next.Version == s.local.lineage.Prepared && !hasUncopiedParts(dir)
-	// A disk that is nearly full would soon stop the engine.
-	keepsAll := !isContinued && d.checkSpace(whole+whole/2-size(datadir.Superseded)-spooled) == nil
+	aside := supersededOf(dir)
+	freed := aside.replaceableSize()
 	var unsent tails
+	var tailsErr error
+	if !isContinued {
+		unsent, tailsErr = s.findTails(matches, time.UnixMilli(next.AsOf))
+	}
+	// A disk that is nearly full would soon stop the engine.
+	hasRoomFor := func(more int64) bool { return d.checkSpace(whole+whole/2+more-freed-spooled) == nil }
+	keepsAll := !isContinued && hasRoomFor(0)
+	keepsTailsToo := keepsAll && tailsErr == nil && hasRoomFor(unsent.size)
 	switch {
+	case keepsTailsToo:
+		need = whole + unsent.size
 	case keepsAll:
 		need = whole
-	case !isContinued:
-		if unsent, err = s.findTails(matches, time.UnixMilli(next.AsOf)); err != nil {
-			return err
-		}
-	}
-	if unsent.size > 0 {
+	case tailsErr != nil:
+		return tailsErr
+	case unsent.size > 0:
 		need = max(need, 0) + unsent.size
 	}
 	room := need - spooled
 	if keepsAll || unsent.size > 0 {
-		room -= size(datadir.Superseded)
+		room -= freed
 	}
 	if err := d.checkSpace(room); err != nil {
 		if unsent.size > 0 {
 			err = fmt.Errorf("%w; %d are for records that only this directory has, so make room, or empty it", err, unsent.size)
+		}
+		if kept := size(datadir.Superseded); kept > 0 {
+			err = fmt.Errorf("%w; %s has %d bytes from earlier takeovers, which you can read and then delete", err, aside.Path, kept)
 		}
 		return err
 	}
@@ -62,9 +72,22 @@ func (s *standby) replaceData(ctx context.Context, d *download) error {
 
 	switch {
 	case keepsAll:
+		s.o.Logger.Warn("another instance has written to the remote copy; moving this directory's data aside", "to", aside.Path)
+		err = aside.vacate()
+		if err == nil && keepsTailsToo {
+			err = aside.write(dirUnsent, unsent)
+		}
+		if err != nil {
+			return err
+		}
 		return s.setAllAside(ctx, d, matches)
 	case unsent.size > 0:
-		if err := s.setTailsAside(unsent); err != nil {
+		s.o.Logger.Warn("another instance has written to the remote copy, and the disk has no room for both versions; keeping only the "+
+			"records that the copy lacks, for 'runnel dump' and 'runnel import'", "in", aside.Join(datadir.Topics), "bytes", unsent.size)
+		if err := aside.vacate(); err != nil {
+			return err
+		}
+		if err := aside.write(datadir.Topics, unsent); err != nil {
 			return err
 		}
 	default:
@@ -183,11 +206,6 @@ func sizeOfTree(fsys vfs.FS, dir string) (size int64) {
 }
 
 func (s *standby) setAllAside(ctx context.Context, d *download, matches fileSizes) error {
-	aside := s.o.Dir.Join(datadir.Superseded)
-	s.o.Logger.Warn("another instance has written to the remote copy; moving this directory's data aside", "to", aside)
-	if err := s.removeSuperseded(); err != nil {
-		return err
-	}
 	if err := supersede(s.o.Dir); err != nil {
 		return err
 	}
@@ -195,13 +213,5 @@ func (s *standby) setAllAside(ctx context.Context, d *download, matches fileSize
 	if err := d.start(nil); err != nil {
 		return err
 	}
-	return d.copyFrom(ctx, aside, matches)
-}
-
-func (s *standby) removeSuperseded() error {
-	aside := s.o.Dir.Join(datadir.Superseded)
-	if _, err := s.o.Dir.FS.Stat(aside); err == nil {
-		s.o.Logger.Warn("removing the data that was moved aside before", "dir", aside)
-	}
-	return vfs.RemoveTree(s.o.Dir.FS, aside)
+	return d.copyFrom(ctx, s.o.Dir.Join(datadir.Superseded), matches)
 }

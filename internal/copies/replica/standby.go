@@ -464,7 +464,7 @@ func (s *standby) checkHead(ctx context.Context) error {
 }
 
 var errIncomplete = fmt.Errorf("%w: its first upload was never finished; open the directory that began it, or use an "+
-	"empty prefix", kafka.ErrCorrupt)
+	"empty prefix and Remote.Move", kafka.ErrCorrupt)
 
 // finishDownload completes the directory after the claim. previous is the head before the claim.
 func (s *standby) finishDownload(w *Writer, previous *header) (err error) {

@@ -113,33 +113,3 @@ func (t *tail) measure(dir datadir.Dir, shared int64) error {
 	}
 	return nil
 }
-
-// setTailsAside copies each tail into a segment of its own.
-func (s *standby) setTailsAside(unsent tails) error {
-	fsys, logs := s.o.Dir.FS, path.Join(s.o.Dir.Join(datadir.Superseded), datadir.Topics)
-	s.o.Logger.Warn("another instance has written to the remote copy, and the disk has no room for both versions; keeping only the records "+
-		"that the copy lacks, for 'runnel dump' and 'runnel import'", "in", logs, "bytes", unsent.size)
-	if err := s.removeSuperseded(); err != nil {
-		return err
-	}
-	if err := datadir.MkdirAll(fsys, logs); err != nil {
-		return err
-	}
-	_ = vfs.Restrict(fsys, logs, vfs.OwnerOnly) // fails only where there are no permissions
-	for _, t := range unsent.all {
-		name := path.Join(logs, t.dir, t.newName)
-		if err := datadir.MkdirAll(fsys, path.Dir(name)); err != nil {
-			return err
-		}
-		if err := datadir.CreateSynced(fsys, name, nil); err != nil {
-			return err
-		}
-		if err := copyBytes(unsent.view.FS, t.pathIn(unsent.view), t.at, t.size, fsys, name); err != nil {
-			return err
-		}
-		if err := fsys.SyncDir(path.Dir(name)); err != nil {
-			return err
-		}
-	}
-	return nil
-}

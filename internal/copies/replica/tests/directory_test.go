@@ -39,6 +39,12 @@ func (m *machine) openAtOnce() *machine {
 	return m
 }
 
+// moveTo lets the machine begin a new copy in an empty store.
+func (m *machine) moveTo(store remote.Store) *machine {
+	m.use(store).options.Remote.Move = true
+	return m
+}
+
 // superseded returns the values of the topic events in the data that Open has moved aside.
 func (m *machine) superseded() string {
 	aside := newMachine(m.t, nil)
@@ -99,7 +105,7 @@ func TestOpenKeepsADirectory(t *testing.T) {
 		kit.Eq(t, "records", restored(t, store, newest), "a b")
 	})
 	runWithStore(t, "any, if the store is empty", func(t *testing.T, store *memstore.Store) {
-		m := newMachine(t, memstore.New()).open().write("a").close().use(store)
+		m := newMachine(t, memstore.New()).open().write("a").close().moveTo(store)
 		m.options.Remote.MustExist = true
 		m.openAtOnce().close()
 		kit.Eq(t, "records", restored(t, store, newest), "a")
@@ -179,18 +185,20 @@ func TestOpenRefusesADirectory(t *testing.T) {
 		earlier := newMachine(t, store)
 		kit.Check(t, earlier.restore(store, then))
 		earlier.wantRefusal(store, stream.ErrInvalidConfig, "earlier time")
-		kit.Eq(t, "records with a new prefix", earlier.use(memstore.New()).open().read(events), "a")
+		empty := memstore.New()
+		earlier.use(empty).wantRefusal(empty, stream.ErrInvalidConfig, "Remote.Move")
+		kit.Eq(t, "records with a new prefix", earlier.moveTo(empty).open().read(events), "a")
 
 		kit.Check(t, m.disk.Remove(dataDir+"/RUNNEL"))
 		m.wantRefusal(store, stream.ErrCorrupt, "RUNNEL is missing")
 	})
 }
 
-// A directory that has moved to another prefix, on purpose or by a typing error, is not replaced by its former copy. (R7)
+// A directory that has moved to another prefix is not replaced by its former copy. (R7)
 func TestOpenRefusesAFormerPrefix(t *testing.T) {
 	withStore(t, func(t *testing.T, former *memstore.Store) {
 		present := memstore.New()
-		writer := newMachine(t, former).open().write("a").close().use(present).open().write("b").close()
+		writer := newMachine(t, former).open().write("a").close().moveTo(present).open().write("b").close()
 		successor := newMachine(t, present).open().close()
 		copied := newMachine(t, nil)
 		kit.Check(t, copied.restore(present, newest))
@@ -280,7 +288,7 @@ func TestKeys(t *testing.T) {
 		kit.Eq(t, "objects with plain records", objectsWith(store, []byte("a secret")), nil)
 
 		store = memstore.New()
-		writer.use(store).open().close().use(with(first)).wantRefusal(store, stream.ErrCorrupt, "not encrypted")
+		writer.moveTo(store).open().close().use(with(first)).wantRefusal(store, stream.ErrCorrupt, "not encrypted")
 	})
 }
 
@@ -341,15 +349,14 @@ func TestNames(t *testing.T) {
 // A directory knows its copy, be it a writer's or a standby's. (R7)
 func TestMistakeInThePrefix(t *testing.T) {
 	withStore(t, func(t *testing.T, store *memstore.Store) {
-		named := stream.Remote{Name: "mailer", Sync: true}
-		writer := newMachine(t, store).withRemote(named).open().write("a")
-		standby := newService(t, store, named).start()
+		writer := newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship()
+		standby := newService(t, store, stream.Remote{}).start()
 		time.Sleep(time.Second)
 		kit.Check(t, standby.end())
 		writer.close()
 		typo := memstore.New()
 		for _, m := range []*machine{writer, standby.machine} {
-			m.use(typo).withRemote(named).wantRefusal(typo, stream.ErrInvalidConfig, "Remote.Move")
+			m.use(typo).wantRefusal(typo, stream.ErrInvalidConfig, "Remote.Move")
 		}
 
 		writer.options.Remote.Move = true
@@ -358,8 +365,6 @@ func TestMistakeInThePrefix(t *testing.T) {
 		kit.Eq(t, "records after the move", restored(t, typo, newest), "a")
 		writer.open().close()
 		kit.Contains(t, writer.log.String(), "Remote.Move is no longer needed")
-		writer.use(memstore.New()).open().close()
-		kit.Contains(t, writer.log.String(), "belongs to another remote copy")
 		writer.use(nil).open()
 		kit.Contains(t, writer.log.String(), "but opens without it")
 	})

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"strings"
 	"testing"
@@ -220,4 +221,65 @@ func TestResumeAfterAFailedSync(t *testing.T) {
 		m.disk = m.disk.Cut(vfs.Cut{})
 		kit.Check(t, m.open().Verify(ctx, func(damage *stream.CorruptError) { t.Error(damage) }))
 	})
+}
+
+// textsAside returns the contents of the segments of the topic events under superseded/, by their directory.
+func (m *machine) textsAside() map[string]string {
+	texts := map[string]string{}
+	for _, logs := range []string{"topics", "earlier/1/topics", "earlier/2/topics", "earlier/3/topics", "earlier/4/topics"} {
+		if _, err := m.disk.Stat(dataDir + "/superseded/" + logs); err == nil {
+			texts[logs] = m.text(dataDir + "/superseded/" + logs + "/events-0")
+		}
+	}
+	return texts
+}
+
+// The records that the copy lacks outlast later takeovers, in whichever form they were set aside, and also if the power is cut at any
+// moment. The others are kept only until the next takeover. (R7)
+func TestLaterTakeoversKeepUnsentRecords(t *testing.T) {
+	for _, form := range []string{"whole", "only the tails", "whole, from release 8"} {
+		runWithStore(t, form, func(t *testing.T, store *memstore.Store) {
+			m := newMachine(t, store).open().write("shared").fill("large", 256<<10)
+			m.options.MinFree = 64 << 10
+			leaveBehind := func(value string) {
+				m.close().use(nil).open().write(value).close().use(store)
+				newMachine(t, store).open().write("b").close()
+			}
+
+			leaveBehind("unsent-1")
+			if form == "only the tails" {
+				m.disk.ReportFree(256 << 10)
+			}
+			m.open().disk.ReportFree(-1)
+			_, err := m.disk.Stat(dataDir + "/superseded/meta")
+			kit.Eq(t, "it has set all aside", err == nil, form != "only the tails")
+			if form == "whole, from release 8" {
+				kit.Check(t, vfs.RemoveTree(m.disk, dataDir+"/superseded/unsent"))
+			}
+
+			leaveBehind("unsent-2")
+			var images []*vfs.Sim
+			disk, copyBefore, random := m.disk, store.Clone(), kit.Rand(t)
+			disk.OnOp(func(op vfs.Op) {
+				if op.Kind != vfs.OpRead && strings.Contains(op.Name, datadir.Superseded) && random.IntN(kit.OneIn(4, 1)) == 0 {
+					images = append(images, disk.Cut(vfs.Cut{Seed: random.Uint64(), Keep: -1}))
+				}
+			})
+			m.open()
+			disk.OnOp(nil)
+			leaveBehind("unsent-3")
+			texts := m.open().close().textsAside()
+			kit.Eq(t, "directories", len(texts), 3)
+			kit.Contains(t, texts["earlier/1/topics"], "unsent-1")
+			kit.Contains(t, texts["earlier/2/topics"], "unsent-2")
+			kit.Eq(t, "it keeps what the copy has", strings.Contains(texts["earlier/2/topics"], "shared"), false)
+			kit.Eq(t, "the last takeover's records", m.superseded(), "shared b b unsent-3")
+
+			kit.Eq(t, "there are images", len(images) > 0, true)
+			for _, m.disk = range images {
+				kit.Eq(t, "records", m.use(copyBefore.Clone()).open().read(events), "shared b b")
+				kit.Contains(t, fmt.Sprint(m.close().textsAside()), "unsent-1", "unsent-2")
+			}
+		})
+	}
 }
