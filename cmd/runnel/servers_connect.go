@@ -58,12 +58,12 @@ func (f *clusterFlags) addTarget(c *cobra.Command) {
 	f.addSeeds(c, "to", "`brokers` of the cluster, as host:port,host:port")
 	require(c, "to")
 	c.Flags().IntVar(&f.options.ReplicationFactor, "replication-factor", 0,
-		"replicas of new topics (default: the cluster's)")
+		"replicas of new topics (default: the cluster's, but at least 3 if it has 3 brokers)")
 	c.Flags().IntVar(&f.options.MaxRequestBytes, "max-request-size", 0,
 		"largest request in `bytes`, for brokers that accept less than 1 MiB (default 1048576)")
 	c.Flags().BoolVar(&f.options.SkipVersionCheck, "skip-version-check", false, "has no effect: no broker is refused")
 	f.options.TopicDefaults = map[string]string{}
-	c.Flags().Func("config", "a further `name=value` for new topics, such as min.insync.replicas=2", func(s string) error {
+	c.Flags().Func("config", "a further `name=value` for new topics, such as compression.type=zstd", func(s string) error {
 		name, value, _ := strings.Cut(s, "=")
 		f.options.TopicDefaults[name] = withoutUnit(name, value)
 		if name == "" || value == "" {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/owntopic"
@@ -91,27 +92,39 @@ func (a admin) newTopicSettings(topic string, c stream.TopicConfig) (settings ma
 
 // negotiateTopic requests a new topic, and gives up the optional settings that the cluster refuses. Only the controller can tell
 // which it accepts: it may have a policy, or be older than the brokers during an upgrade.
-func (a admin) negotiateTopic(ctx context.Context, name string, c stream.TopicConfig, mode changeMode) error {
+func (a admin) negotiateTopic(
+	ctx context.Context, name string, c stream.TopicConfig, mode changeMode,
+) (accepted newTopic, answer kmsg.CreateTopicsResponseTopic, err error) {
 	settings, optional := a.newTopicSettings(name, c)
-	request := func(without []string, mode changeMode) error {
-		return a.requestTopic(ctx, name, max(c.Partitions, 1), a.withoutSettings(settings, without), mode)
+	without := func(names []string) newTopic {
+		return newTopic{name, max(c.Partitions, 1), a.client.options.ReplicationFactor, a.withoutSettings(settings, names)}
+	}
+	isValid := func(t newTopic) bool {
+		_, err := a.requestTopic(ctx, t, validate)
+		return err == nil
 	}
 	var dropped []string
 	for {
-		err := request(dropped, mode)
-		if !isAny(err, kerr.InvalidConfig, kerr.PolicyViolation, kerr.InvalidRequest) || len(optional) == 0 {
-			return err
+		accepted = without(dropped)
+		answer, err = a.requestTopic(ctx, accepted, mode)
+		if !isRefusedSetting(err) || len(optional) == 0 {
+			return accepted, answer, err
 		}
 		i := slices.IndexFunc(optional, func(setting string) bool { return strings.Contains(err.Error(), setting) })
 		if i < 0 { // the refusal names none, so look for the first that the cluster does not accept on top of those before it
 			i = 0
-			for i < len(optional)-1 && request(slices.Concat(dropped, optional[i+1:]), validate) == nil {
+			for i < len(optional)-1 && isValid(without(slices.Concat(dropped, optional[i+1:]))) {
 				i++
 			}
 		}
 		dropped = append(dropped, optional[i])
 		optional = slices.Delete(optional, i, i+1)
 	}
+}
+
+// isRefusedSetting reports whether the cluster may accept a new topic with other settings.
+func isRefusedSetting(err error) bool {
+	return isAny(err, kerr.InvalidConfig, kerr.PolicyViolation, kerr.InvalidRequest)
 }
 
 // withoutSettings returns a copy of settings in which some give way to another value in TopicDefaults, or else to the cluster's.

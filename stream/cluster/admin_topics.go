@@ -142,31 +142,39 @@ func (a admin) createTopic(ctx context.Context, name string, c stream.TopicConfi
 	if err := cmp.Or(a.checkConfig(c), kafka.CheckTopicName(name), a.checkBound(ctx, c)); err != nil {
 		return err
 	}
-	if err := a.negotiateTopic(ctx, name, c, mode); err != nil || mode == validate {
+	brokers, err := a.liveBrokers(ctx)
+	if err != nil {
+		return err
+	}
+	if mode == apply && len(brokers) > 1 {
+		err = a.createReplicated(ctx, name, c, brokers)
+	} else {
+		_, _, err = a.negotiateTopic(ctx, name, c, mode)
+	}
+	if err != nil || mode == validate {
 		return err
 	}
 	return a.awaitPartitions(ctx, name, max(c.Partitions, 1))
 }
 
-// requestTopic sends CreateTopics.
-func (a admin) requestTopic(
-	ctx context.Context, name string, partitions int, settings map[string]string, mode changeMode,
-) error {
+// requestTopic sends CreateTopics, and returns what the cluster says of the topic.
+func (a admin) requestTopic(ctx context.Context, topic newTopic, mode changeMode) (answer kmsg.CreateTopicsResponseTopic, err error) {
 	t := kmsg.CreateTopicsRequestTopic{
-		Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(a.client.options.ReplicationFactor),
+		Topic: topic.name, NumPartitions: int32(topic.partitions), ReplicationFactor: int16(topic.replicas),
 	}
-	for k, v := range settings {
+	for k, v := range topic.settings {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, t)
 	req.ValidateOnly = mode == validate
-	return update(ctx, a.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
-		for _, t := range resp.Topics {
-			return codeError(t.ErrorCode, name, t.ErrorMessage)
+	err = update(ctx, a.conn, req, func(resp *kmsg.CreateTopicsResponse) error {
+		for _, answer = range resp.Topics {
+			return codeError(answer.ErrorCode, topic.name, answer.ErrorMessage)
 		}
 		return errNoResponse
 	})
+	return answer, err
 }
 
 // awaitBrokers waits until every reachable broker shows a change of a topic. The controller responds earlier.
@@ -354,6 +362,10 @@ func (a admin) Topics(ctx context.Context, names ...string) ([]stream.TopicInfo,
 		default:
 			if isFitted(inEffect, own) { // on the engine it is a default
 				delete(own, "segment.bytes")
+			}
+			// Like engineDefaults, this is the client's own choice, and a TopicConfig could not take it.
+			if own[inSyncSetting] == strconv.Itoa(safeInSync) && a.client.options.TopicDefaults[inSyncSetting] == "" {
+				delete(own, inSyncSetting)
 			}
 			out = append(out, stream.TopicInfo{
 				Name: name, ID: m[name].id, Partitions: len(m[name].leaders), Config: withoutDefaults(own),

@@ -42,10 +42,11 @@ func TestConnectErrors(t *testing.T) {
 
 		b := streamtest.Kafka(t)
 		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, RequestTimeout: time.Second})
+		b.LoseRequest(t, streamtest.Match{Kind: "CreateTopics"})
+		kit.ErrorOf(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 		kit.Check(t, b.Engine.Close())
 		_, err = c.Admin().Topics(t.Context())
 		kit.ErrorOf(t, "outage", err, stream.ErrTimeout)
-		kit.ErrorOf(t, "a change", c.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrOutcomeUnknown)
 	})
 }
 
