@@ -28,7 +28,7 @@ type mailHandler = func(context.Context, *job.Job[Letter]) error
 
 // runMailer is the service of docs/operating/deploy.md. It returns nil after an orderly stop.
 func runMailer(ctx context.Context, dir, address string, send mailHandler) (err error) {
-	eng, err := stream.Open(dir, &stream.Options{LockTimeout: 90 * time.Second, Logger: slog.Default()})
+	eng, err := stream.Open(dir, &stream.Options{LockTimeout: 90 * time.Second})
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"log"
-	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -24,7 +23,6 @@ func runService(ctx context.Context, mux *http.ServeMux, dir, url string, serve 
 	}
 	instance := &stream.Instance{Dir: dir, Options: stream.Options{
 		Remote: &stream.Remote{Store: store, Name: "mailer", Sync: true, AutoRank: os.Getenv("STANDBY") == ""},
-		Logger: slog.Default(),
 	}}
 	mux.Handle("GET /readyz", instance)
 	return instance.Run(ctx, serve)
@@ -56,7 +54,7 @@ func ExampleOpen() {
 	ctx := context.Background()
 	store, err := bucket.Open(ctx, "s3://acme-runnel/mailer") // package stream/remote/bucket
 	check(err)
-	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}, Logger: slog.Default()})
+	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}})
 	check(err)
 	defer eng.Close()
 }
@@ -66,7 +64,7 @@ func Example_encrypted() {
 	check(err)
 	store, err := remote.Encrypt(remote.Dir("/mnt/copy/mailer"), key) // or the result of bucket.Open
 	check(err)
-	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}, Logger: slog.Default()})
+	eng, err := stream.Open("data", &stream.Options{Remote: &stream.Remote{Store: store, Name: "mailer"}})
 	check(err)
 	defer eng.Close()
 }
