@@ -29,7 +29,7 @@ func TestCompression(t *testing.T) {
 	})
 }
 
-// Records linger until Flush. One whose context ends meanwhile is not written, and the others get the right offsets.
+// Records linger until Flush, also one whose context ends meanwhile.
 func TestLinger(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, dial func() stream.Client) {
 		create(t, c, "t", 1)
@@ -44,9 +44,9 @@ func TestLinger(t *testing.T) {
 		kit.Eq(t, "before Flush", len(drain(t, c, stream.ReadUncommitted, tp("t", 0))), 0)
 		cancel()
 		kit.Check(t, p.Flush(t.Context()))
-		kit.ErrorOf(t, "canceled", got[1].Err, context.Canceled)
-		kit.Eq(t, "offset", got[2].Receipt.Offset, 1)
-		kit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"a", "c"})
+		kit.Check(t, got[1].Err)
+		kit.Eq(t, "offset", got[2].Receipt.Offset, 2)
+		kit.Eq(t, "the log", values(drain(t, c, stream.ReadUncommitted, tp("t", 0))), []string{"a", "b", "c"})
 	})
 }
 

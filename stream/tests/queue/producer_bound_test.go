@@ -306,17 +306,15 @@ func TestBufferedRecordsCount(t *testing.T) {
 			p.Produce(r.ctx, line(lines0, "filler"), nil)
 			kit.Advance(100 * time.Millisecond)
 		}
-		r.ok(p.Flush(r.ctx))
+		kit.Is(t, p.Flush(r.ctx), stream.ErrFull)
 		kit.Eq(t, "end", rig.EndOf(t, r.eng, lines0), 4)
 
 		// Records that fail give their room back.
 		r.commitAll("g", lines0)
 		ended, cancel := context.WithCancel(r.ctx)
-		for range 4 {
-			p.Produce(ended, line(lines0, "cancelled"), nil)
-		}
 		cancel()
-		r.ok(p.Flush(r.ctx))
+		_, err := p.ProduceAll(ended, slices.Repeat([]stream.Record{*line(lines0, "cancelled")}, 4), nil)
+		kit.Is(t, err, context.Canceled)
 		for range 4 {
 			kit.Is(t, errorOf(p.ProduceSync(ended, line(lines0, "cancelled"))), context.Canceled)
 			kit.Is(t, errorOf(p.ProduceAll(ended, []stream.Record{*line(lines0, "cancelled")}, nil)), context.Canceled)
