@@ -119,7 +119,7 @@ func TestWitnessOfAMissingBatch(t *testing.T) {
 				dropProducers(ctx, t, b)
 				b.Refuse(t, streamtest.Match{Kind: "Produce", Times: 1}, "NOT_LEADER_OR_FOLLOWER")
 				if r.isUnread {
-					b.Refuse(t, streamtest.Match{Kind: "Fetch"}, "TOPIC_AUTHORIZATION_FAILED")
+					defer b.Refuse(t, streamtest.Match{Kind: "Fetch"}, "TOPIC_AUTHORIZATION_FAILED").Remove() // without a rival, no fetch is needed
 				}
 				errs := produceNumbers(ctx, t, p, 5)
 				kit.Is(t, errs[0], stream.ErrOutcomeUnknown)

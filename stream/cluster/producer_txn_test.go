@@ -252,7 +252,7 @@ func TestAbortLogsOnlyFailedAttempts(t *testing.T) {
 			server := streamtest.Kafka(t)
 			c := connect(t, []string{server.Addr}, cluster.Options{Dial: server.Dial, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 			create(t, c, "t", 1)
-			server.Refuse(t, streamtest.Match{Kind: "Produce"}, "NOT_ENOUGH_REPLICAS")
+			defer server.Refuse(t, streamtest.Match{Kind: "Produce"}, "NOT_ENOUGH_REPLICAS").Remove()
 			p := newProducer(t, c, stream.ProducerConfig{TransactionalID: "id", Linger: time.Second})
 			txn := kit.Must(p.Begin(t.Context()))(t)
 			outcome := make(chan error, 1)

@@ -403,11 +403,11 @@ func newWindowModel(t *testing.T, r *rand.Rand, b *farBroker) *windowModel {
 	for _, code := range []string{
 		"NOT_ENOUGH_REPLICAS", "NOT_LEADER_OR_FOLLOWER", "REQUEST_TIMED_OUT", "KAFKA_STORAGE_ERROR", "MESSAGE_TOO_LARGE", "INVALID_RECORD",
 	} {
-		b.Refuse(t, sometimes, code)
+		t.Cleanup(b.Refuse(t, sometimes, code).Remove) // a run need not meet each fault
 	}
-	b.LoseRequest(t, sometimes)
-	b.LoseResponse(t, sometimes)
-	b.Delay(t, sometimes, time.Duration(r.IntN(30))*time.Second)
+	t.Cleanup(b.LoseRequest(t, sometimes).Remove)
+	t.Cleanup(b.LoseResponse(t, sometimes).Remove)
+	t.Cleanup(b.Delay(t, sometimes, time.Duration(r.IntN(30))*time.Second).Remove)
 	return m
 }
 
