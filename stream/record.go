@@ -60,9 +60,9 @@ type Record struct {
 	Key, Value []byte // nil and empty are different; a nil Value is a tombstone
 	Headers    []Header
 	// Timestamp is the record's time, which is stored in milliseconds. If it is zero, the producer uses the time at which it
-	// opened the record's batch. TopicConfig.Retention counts from the timestamp, not from the time of the write, so a record
-	// with an old timestamp can be deleted within seconds. A topic with message.timestamp.type=LogAppendTime replaces the
-	// timestamp with the time of the write.
+	// opened the record's batch. In an engine, TopicConfig.Retention counts from the later of the timestamp and the write. Kafka
+	// counts from the timestamp alone, and can delete an old record within seconds. A topic with
+	// message.timestamp.type=LogAppendTime replaces the timestamp with the time of the write.
 	Timestamp time.Time
 	Acks      Acks // producing only; AcksDefault uses ProducerConfig.Acks
 	// Sequence is the record's number in its source, for named producers; 0 means that it has none. The record is appended only

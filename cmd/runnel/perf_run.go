@@ -98,7 +98,7 @@ func (r *perfRun) addServers(c *cobra.Command) {
 	f.seedsFlag = "--servers"
 	c.Flags().StringArrayVar(&r.servers, "servers", nil, "a Runnel server or Kafka `brokers`, as host:port,host:port; repeat it for more targets")
 	own := &cobra.Command{}
-	own.Flags().IntVar(&r.replicas, "replication-factor", 0, "`number` of replicas on Kafka (default: the cluster's)")
+	own.Flags().IntVar(&r.replicas, "replication-factor", 0, "`number` of replicas on Kafka (default: the cluster's, but at least 3 on 3 brokers)")
 	own.Flags().Func("kafka-config", "a `name=value` for the topics on Kafka, such as flush.messages=1", func(s string) error {
 		name, value, _ := strings.Cut(s, "=")
 		r.kafkaConfig[name] = value

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -44,9 +43,9 @@ func main() {
 // open is the only function that knows the backend.
 func open(ctx context.Context, dir, brokers string) (stream.Client, error) {
 	if brokers != "" {
-		return cluster.Connect(ctx, strings.Split(brokers, ","), &cluster.Options{Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(brokers, ","), nil)
 	}
-	return stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	return stream.Open(dir, nil)
 }
 
 func run(ctx context.Context, c stream.Client, orders int, out io.Writer) error {

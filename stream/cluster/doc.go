@@ -4,7 +4,8 @@
 // The doc comments of package stream apply, with these main differences on Kafka. [The reference of differences] lists more, and
 // the edge cases are in the sections below.
 //
-//   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk.
+//   - "Durable" and AcksSynced mean that all in-sync replicas have the data. Kafka does not sync it to disk. On three brokers or more,
+//     new topics get at least three replicas, of which two must be in sync.
 //   - A named producer writes in transactions. Only ReadCommitted consumers see each of its records once.
 //   - Kafka forgets the offsets of a group that has had no members for offsets.retention.minutes, by default 7 days.
 //   - Lag counts offsets, not records. So it includes the transaction markers and gaps that come after the first undelivered
@@ -90,9 +91,9 @@
 //     member owns a partition only if the consumer belongs to the same client as the producer. For such a consumer, SendOffsets
 //     accepts a GroupMetadata from before a rebalance if the member has kept the partitions.
 //
-// A partition that is added while its group is down is read from its first record only if the consumer can infer that it is new. Say
-// that a topic grows from 4 partitions to 6. Partitions 4 and 5 are read from their first records if all of this holds, and otherwise
-// from their ends:
+// With ResetLatest or ResetNearest, a partition that is added while its group is down is read from its first record only if the consumer
+// can infer that it is new. Say that a topic grows from 4 partitions to 6. Partitions 4 and 5 are read from their first records if all of
+// this holds, and otherwise from their ends:
 //
 //   - The group has committed offsets in all of the partitions 0 to 3, and in no other partition of the topic.
 //   - The first record of the added partition is no older than any record that the group has read in the topic.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"log"
-	"log/slog"
 	"os"
 
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -13,9 +12,8 @@ import (
 func ExampleConnect() {
 	ctx := context.Background()
 	c, err := cluster.Connect(ctx, []string{"kafka-1:9093"}, &cluster.Options{
-		TLS:    &tls.Config{}, // the system's roots; set RootCAs for your own, and Certificates for mutual TLS
-		SASL:   cluster.ScramSHA512("shop", os.Getenv("KAFKA_PASSWORD")),
-		Logger: slog.Default(),
+		TLS:  &tls.Config{}, // the system's roots; set RootCAs for your own, and Certificates for mutual TLS
+		SASL: cluster.ScramSHA512("shop", os.Getenv("KAFKA_PASSWORD")),
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -63,7 +63,9 @@ type Options struct {
 	// ErrStorage if the history does not fit into CacheDir. A monitor never needs the history.
 	CacheDir string
 
-	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor.
+	// ReplicationFactor is the number of replicas of new topics. Default: the cluster's default.replication.factor, but at least 3 if
+	// the cluster has three brokers or more. A topic with three replicas or more gets a min.insync.replicas of at least 2, unless
+	// TopicDefaults names that setting. If a policy of the cluster refuses either, the client does without it, and logs a warning.
 	ReplicationFactor int
 	// TopicDefaults are settings for new topics, by Kafka's names. They may include settings that stream.TopicConfig does not know,
 	// such as min.insync.replicas. A topic's own settings take precedence.

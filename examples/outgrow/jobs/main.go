@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"math"
 	"os"
 	"os/signal"
@@ -51,9 +50,9 @@ func main() {
 // open is the only function that knows the size of the service.
 func open(ctx context.Context, dir, remote, servers string) (stream.Client, error) {
 	if servers != "" {
-		return cluster.Connect(ctx, strings.Split(servers, ","), &cluster.Options{FullQueues: true, Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(servers, ","), &cluster.Options{FullQueues: true})
 	}
-	o := &stream.Options{Logger: slog.Default()}
+	o := &stream.Options{}
 	if remote != "" {
 		store, err := bucket.Open(ctx, remote)
 		if err != nil {
