@@ -53,7 +53,7 @@ func (r *rig) tailEvents() func() string {
 	}
 }
 
-// Beside a writer, a processor's consumers read up to the first open transaction. Those of programs are still refused.
+// Beside a writer, a processor's consumers read up to the first open transaction.
 func TestCommittedReadsBesideAWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, killed := t.TempDir(), filepath.Join(t.TempDir(), "killed")
@@ -70,8 +70,6 @@ func TestCommittedReadsBesideAWriter(t *testing.T) {
 		writer.send("c", 1)
 
 		beside := rigOn(t, dir, true)
-		_, err := beside.eng.NewConsumer(t.Context(), stream.ConsumerConfig{Isolation: stream.ReadCommitted})
-		kit.Is(t, err, stream.ErrLocked)
 		tail := beside.tailEvents()
 		kit.Eq(t, "keys before the commit", tail(), "a")
 		kit.Check(t, livedir.Copy(killed, dir))

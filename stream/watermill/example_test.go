@@ -3,7 +3,6 @@ package watermill_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -13,7 +12,7 @@ import (
 )
 
 func Example() {
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 	ctx, stop := context.WithCancel(context.Background())

@@ -113,7 +113,7 @@ func joinedGroup(req kmsg.Request) string {
 func testNewGroup(t *testing.T, c stream.Client) {
 	p := publisher(t, c)
 	newSubscriber := func(group string) *watermill.Subscriber {
-		return subscriber(t, c, watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Group: group}})
+		return subscriber(t, c, watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Group: group, Reset: stream.ResetLatest}})
 	}
 	got := make(chan string, 100)
 	handle := func(group string, topics ...string) (stop func()) {

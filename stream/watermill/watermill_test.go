@@ -24,7 +24,7 @@ var (
 
 func inGroup(group string) watermill.SubscriberConfig {
 	return watermill.SubscriberConfig{
-		Consumer:     stream.ConsumerConfig{Group: group, Reset: stream.ResetEarliest},
+		Consumer:     stream.ConsumerConfig{Group: group},
 		CloseTimeout: 2 * time.Second, // several tests leave a message unanswered, in real time
 	}
 }
@@ -66,7 +66,10 @@ func TestConformance(t *testing.T) {
 	t.Run("WithoutGroup", func(t *testing.T) {
 		features.NewSubscriberReceivesOldMessages = true
 		tests.TestNewSubscriberReceivesOldMessages(t, tests.TestContext{TestID: tests.NewTestID(), Features: features},
-			func(t *testing.T) (message.Publisher, message.Subscriber) { return grouped(t, "") })
+			func(t *testing.T) (message.Publisher, message.Subscriber) {
+				fromStart := watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Reset: stream.ResetEarliest}}
+				return publisher(t, eng), subscriber(t, eng, fromStart)
+			})
 	})
 }
 

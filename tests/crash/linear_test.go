@@ -205,7 +205,7 @@ func (h *linearHistory) client(ctx context.Context, client int, r *rand.Rand, p 
 			return err
 		}
 	}
-	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1, Borrow: client%4 == 0})
+	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1, Borrow: client%4 == 0, Visibility: stream.Published})
 	if err != nil {
 		return err
 	}
@@ -466,7 +466,7 @@ func (h *linearHistory) recovered(ctx context.Context) error {
 
 // readEverything reads all offsets one by one.
 func (h *linearHistory) readEverything(ctx context.Context) error {
-	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
+	c, err := h.eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1, Visibility: stream.Published})
 	if err != nil {
 		return err
 	}

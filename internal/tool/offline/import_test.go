@@ -98,10 +98,10 @@ func TestImportProducerIDs(t *testing.T) {
 	kit.Eq(t, "same id", next.ProducerID() == batch.Batch(d.read(firstSegment)).ProducerID(), false)
 }
 
-// The age of an imported topic is unknown, so a group that has waited for its name does not read its history, and counts that.
+// The age of an imported topic is unknown, so a group with ResetLatest that has waited for its name does not read its history, and counts that.
 func TestImportedTopicIsNotNewToAGroup(t *testing.T) {
 	d := newDisk(t)
-	config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, MaxWait: -1}
+	config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetLatest, MaxWait: -1}
 	d.engine(func(e *stream.Engine) { kit.Must(e.NewConsumer(t.Context(), config))(t) })
 	kit.Check(t, d.tryImport(source(t, "a b"), "k"))
 	d.engine(func(e *stream.Engine) {
