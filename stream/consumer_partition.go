@@ -81,7 +81,8 @@ func (pc *partitionConsumer) moveTo(offset int64, epoch int32) {
 // seek sets a position chosen by the application and clears any failure.
 func (pc *partitionConsumer) seek(offset int64) {
 	pc.moveTo(offset, -1)
-	pc.failure, pc.pinned, pc.isAtOldest = nil, true, false
+	pc.failure, pc.pinned = nil, true
+	pc.isAtOldest = false
 	pc.resetTo = min(pc.resetTo, offset)
 	pc.seeks++
 	pc.sought = true

@@ -169,7 +169,8 @@ func (c *consumer) poll(ctx context.Context, dst *pollBuffer, wait time.Duration
 		pc.closeAtFileLimit()
 	}
 	c.closeUnassigned()
-	c.mu.inBody, c.mu.crashed, c.mu.hasPolled = false, false, false
+	c.mu.inBody, c.mu.crashed = false, false
+	c.mu.hasPolled = false
 	if c.c.Reuse {
 		c.reuseArena()
 	}

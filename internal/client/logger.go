@@ -8,7 +8,7 @@ import (
 )
 
 // LoggerOrDefault returns logger. In place of nil it returns one that passes warnings and errors to slog.Default, so that a program
-// hears of what goes wrong, and of nothing else. That logger is rate-limited, since nobody has asked for its lines.
+// hears of what goes wrong, and of nothing else. That logger is rate-limited, since the program has not asked for its lines.
 func LoggerOrDefault(logger *slog.Logger) *slog.Logger {
 	if logger != nil {
 		return logger
