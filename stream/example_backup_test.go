@@ -3,7 +3,6 @@ package stream_test
 import (
 	"context"
 	"log"
-	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -30,7 +29,7 @@ func ExampleEngine_Backup() {
 	if _, err := stream.Restore(ctx, backup, restored, stream.BackupOptions{}); err != nil {
 		log.Fatal(err)
 	}
-	again, err := stream.Open(restored, &stream.Options{Logger: slog.Default()})
+	again, err := stream.Open(restored, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -16,7 +15,7 @@ import (
 // Create a topic, and store a record durably.
 func ExampleProducer_produceSync() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 

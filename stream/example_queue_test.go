@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -47,7 +46,7 @@ func ExampleJobs() {
 		}
 	}
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
@@ -110,7 +109,7 @@ func ExampleTypedHandler() {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
@@ -170,7 +169,7 @@ func ExampleHandlerInterceptor() {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}, Logger: slog.Default()})
+	eng, err := stream.OpenMemory(&stream.Options{AutoCreate: &stream.TopicConfig{}})
 	check(err)
 	defer eng.Close()
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})

@@ -18,7 +18,7 @@ func Example_stream() {
 	_, err = p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("2 apples")})
 	check(err)
 
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}})
 	check(err)
 	records, err := c.Poll(ctx, 100)
 	check(err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -22,7 +21,7 @@ func ExampleOpen() {
 
 	// Records written before Close or a crash are available after the next Open.
 	for range 2 {
-		eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{Partitions: 1}, Logger: slog.Default()})
+		eng, err := stream.Open(dir, &stream.Options{AutoCreate: &stream.TopicConfig{Partitions: 1}})
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -46,7 +45,7 @@ func ExampleOpen() {
 
 // memory returns an engine for the other examples, with the topic "orders".
 func memory() *stream.Engine {
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -57,7 +56,7 @@ func memory() *stream.Engine {
 }
 
 func ExampleOpenMemory() {
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -127,7 +126,7 @@ func ExampleConsumer_records() {
 	defer eng.Close()
 	produce(eng, "tea", "rice", "milk")
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		Group: "billing", Topics: []string{"orders"}, ManualCommit: true,
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -427,7 +426,7 @@ func ExampleMetrics_WritePrometheus() {
 // In a real program each member polls on its own goroutine; here they take turns.
 func ExampleConsumer_group() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -448,7 +447,7 @@ func ExampleConsumer_group() {
 	}
 	join := func() stream.Consumer {
 		c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-			Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest, MaxWait: time.Millisecond,
+			Group: "billing", Topics: []string{"orders"}, MaxWait: time.Millisecond,
 		})
 		if err != nil {
 			log.Fatal(err)

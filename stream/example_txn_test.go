@@ -55,7 +55,7 @@ func ExampleEngine_Process() {
 	// Each order gets exactly one label, whenever the program is killed.
 	err := eng.Process(ctx, stream.ProcessConfig{
 		Producer: stream.ProducerConfig{TransactionalID: "labeller"},
-		Consumer: stream.ConsumerConfig{Group: "labels", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Consumer: stream.ConsumerConfig{Group: "labels", Topics: []string{"orders"}},
 		OnTxnEnd: func(stream.TxnOutcome) { stop() }, // a service would keep running
 	}, func(ctx context.Context, tx stream.Txn, orders []stream.Record) error {
 		for _, o := range orders {
@@ -87,7 +87,7 @@ func order(eng *stream.Engine, item string) {
 func printCommitted(eng *stream.Engine, topic string) {
 	ctx := context.Background()
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: []string{topic}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		Topics: []string{topic}, Reset: stream.ResetEarliest,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -49,7 +49,7 @@ func run(ctx context.Context, paths []string, zone *time.Location, out, warnings
 		return err
 	}
 	defer os.RemoveAll(dir)
-	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(dir, nil)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"os"
 	"time"
 
@@ -24,7 +23,7 @@ import (
 )
 
 func main() {
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()}) // with stream.Open, the chats outlive the process
+	eng, err := stream.OpenMemory(nil) // with stream.Open, the chats outlive the process
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"net"
 	"os"
 	"os/signal"
@@ -46,7 +45,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 		return fmt.Errorf("unexpected argument %q; see -help", flags.Arg(0))
 	}
 
-	options := stream.Options{Logger: slog.Default()}
+	options := stream.Options{}
 	if *autoCreate {
 		options.AutoCreate = &stream.TopicConfig{Partitions: *partitions}
 	}

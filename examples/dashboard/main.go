@@ -13,7 +13,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -40,7 +39,7 @@ func run(address string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(dir, nil)
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,7 @@ func recordsOf(order int) []*stream.Record {
 
 func consume(ctx context.Context, eng *stream.Engine, group, topic string, each time.Duration) error {
 	consumer, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: group, Topics: []string{topic}, Reset: stream.ResetEarliest, CommitInterval: 200 * time.Millisecond,
+		Group: group, Topics: []string{topic}, CommitInterval: 200 * time.Millisecond,
 	})
 	if err != nil {
 		return err

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"flag"
 	"log"
-	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -44,16 +43,16 @@ func main() {
 }
 
 func runDevice(ctx context.Context, seeds []string) error {
-	eng, err := stream.Open(*dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(*dir, nil)
 	if err != nil {
 		return err
 	}
-	err = turnstile.Device(ctx, eng, *name, time.Tick(time.Second), seeds, &cluster.Options{Logger: slog.Default()})
+	err = turnstile.Device(ctx, eng, *name, time.Tick(time.Second), seeds, nil)
 	return errors.Join(err, eng.Close())
 }
 
 func runOffice(ctx context.Context, seeds []string) error {
-	c, err := cluster.Connect(ctx, seeds, &cluster.Options{Logger: slog.Default()})
+	c, err := cluster.Connect(ctx, seeds, nil)
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func open(ctx context.Context, p stream.Producer, accounts int) error {
 // reader returns a consumer at the beginning of topics that sees what is committed and waits for nothing.
 func reader(ctx context.Context, client stream.Client, topics ...string) (stream.Consumer, error) {
 	return client.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: topics, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1,
+		Topics: topics, Reset: stream.ResetEarliest, MaxWait: -1,
 	})
 }
 
@@ -99,7 +99,7 @@ func (b *bank) refresh(ctx context.Context) error {
 func (b *bank) run(ctx context.Context, client stream.Client) error {
 	return client.Process(ctx, stream.ProcessConfig{
 		Producer:   stream.ProducerConfig{TransactionalID: name},
-		Consumer:   stream.ConsumerConfig{Group: name, Topics: []string{transfers}, Reset: stream.ResetEarliest},
+		Consumer:   stream.ConsumerConfig{Group: name, Topics: []string{transfers}},
 		MaxRecords: perTransaction,
 	}, b.apply)
 }

@@ -48,7 +48,7 @@ func newCustomers(ctx context.Context, client stream.Client, accounts int, rnd *
 	}
 	c.reader, err = client.NewConsumer(ctx, stream.ConsumerConfig{
 		// it sees outcomes when they are final
-		Topics: []string{outcomes}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		Topics: []string{outcomes}, Reset: stream.ResetEarliest,
 	})
 	return c, err
 }

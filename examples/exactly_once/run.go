@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"math/rand/v2"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 
 // runOnce runs the bank until all transfers are decided on, audits it, and says how long the first took.
 func (c *config) runOnce(ctx context.Context) (r report, took time.Duration, err error) {
-	eng, err := stream.Open(c.dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(c.dir, nil)
 	if err != nil {
 		return report{}, 0, err
 	}

@@ -133,7 +133,7 @@ func send(ctx context.Context, method, url string, body []byte) error {
 // printLines prints the first count invoice lines, each when it is committed.
 func printLines(ctx context.Context, c stream.Client, count int, printer *log.Logger) error {
 	consumer, err := c.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: []string{Invoices.Topic}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		Topics: []string{Invoices.Topic}, Reset: stream.ResetEarliest,
 	})
 	if err != nil {
 		return err

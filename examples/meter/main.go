@@ -20,7 +20,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -109,7 +108,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 
 func connect(ctx context.Context, o options) (stream.Client, error) {
 	if o.kafka != "" {
-		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true, Logger: slog.Default()})
+		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true})
 	}
-	return stream.Open(filepath.Join(o.dir, "log"), &stream.Options{ReadOnly: o.isReport, Logger: slog.Default()})
+	return stream.Open(filepath.Join(o.dir, "log"), &stream.Options{ReadOnly: o.isReport})
 }

@@ -21,7 +21,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -52,7 +51,7 @@ func printCall(_ context.Context, service, request, _ string) (string, error) {
 
 // serve runs until ctx ends or a part fails. It returns when running requests and jobs have ended.
 func serve(ctx context.Context, dir, address string, call callFunc) error {
-	eng, err := stream.Open(filepath.Join(dir, "runnel"), &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(filepath.Join(dir, "runnel"), nil)
 	if err != nil {
 		return err
 	}

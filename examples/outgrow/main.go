@@ -85,7 +85,7 @@ func bill(ctx context.Context, c stream.Client) error {
 	return c.Process(ctx, stream.ProcessConfig{
 		Producer: stream.ProducerConfig{TransactionalID: "billing"},
 		Consumer: stream.ConsumerConfig{
-			Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest,
+			Group: "billing", Topics: []string{"orders"},
 			SessionTimeout: 6 * time.Second, // how long a cluster waits for a killed run
 		},
 	}, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
@@ -98,7 +98,7 @@ func bill(ctx context.Context, c stream.Client) error {
 
 func printInvoices(ctx context.Context, c stream.Client, n int, out io.Writer) error {
 	co, err := c.NewConsumer(ctx, stream.ConsumerConfig{
-		Topics: []string{"invoices"}, Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted,
+		Topics: []string{"invoices"}, Reset: stream.ResetEarliest,
 	})
 	if err != nil {
 		return err

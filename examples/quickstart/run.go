@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -19,7 +18,7 @@ const (
 // run produces and counts lines. At its end, and when ctx ends, it writes to stdout how many lines have been counted in
 // dir.
 func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdout, stderr io.Writer) (err error) {
-	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(dir, nil)
 	if err != nil {
 		return err
 	}
@@ -46,7 +45,6 @@ func run(ctx context.Context, dir string, files []string, stdin io.Reader, stdou
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{
 		Group:        name,
 		Topics:       []string{topic},
-		Reset:        stream.ResetEarliest, // the group's first run begins with the first line
 		ManualCommit: true,
 		MaxWait:      50 * time.Millisecond,
 	})

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"flag"
 	"log"
-	"log/slog"
 	"net/http"
 	"os"
 	"os/signal"
@@ -32,7 +31,7 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	eng, err := stream.Open(*dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(*dir, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func Order(ctx context.Context, c stream.Client, id string) error {
 // it has produced an invoice and before it commits.
 func Billing(c stream.Client, notify func()) func(context.Context) error {
 	config := stream.ProcessConfig{
-		Consumer:   stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Consumer:   stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}},
 		Producer:   stream.ProducerConfig{TransactionalID: "billing"},
 		MaxRecords: 1,
 	}

@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -101,7 +100,7 @@ func killWhileShipping(ctx context.Context, dir string, out io.Writer) error {
 
 // work enqueues the order unless it is there, and runs it to its end. In the victim, shipping takes a minute.
 func work(ctx context.Context, dir string, out io.Writer, isVictim bool) (err error) {
-	eng, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(dir, nil)
 	if err != nil {
 		return err
 	}

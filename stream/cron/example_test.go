@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 	_ "time/tzdata"
 
@@ -25,7 +24,7 @@ var Report = job.Kind[string]{Name: "report", Key: func(to string) string { retu
 // This example is compiled but not run: it would wait for the night.
 func Example() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 	berlin, err := time.LoadLocation("Europe/Berlin")
@@ -50,7 +49,7 @@ func Example() {
 
 func ExampleScheduler() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 	q, err := job.Open(ctx, eng, job.Config{Name: "chores"})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/stream"
@@ -20,7 +19,7 @@ func check(err error) {
 
 // openQueue returns a queue in memory. stream.Open gives an engine that lasts.
 func openQueue(ctx context.Context) (*stream.Engine, *job.Queue) {
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	q, err := job.Open(ctx, eng, job.Config{Name: "jobs", Workers: 8})
 	check(err)
@@ -39,7 +38,7 @@ func Example() {
 	mail := job.Kind[Letter]{Name: "mail", MaxAttempts: 5, Timeout: time.Minute}
 
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 	q, err := job.Open(ctx, eng, job.Config{Name: "jobs", Workers: 8})

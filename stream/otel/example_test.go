@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"log/slog"
 
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
@@ -24,7 +23,7 @@ var Mail = job.Kind[string]{Name: "mail"}
 
 func Example() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	defer eng.Close()
 	provider := sdktrace.NewTracerProvider() // give it an exporter
@@ -53,7 +52,7 @@ func Example() {
 // This example is compiled but not run.
 func ExampleClient_Context() {
 	ctx := context.Background()
-	eng, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	eng, err := stream.OpenMemory(nil)
 	check(err)
 	client := runnelotel.Wrap(eng, nil)
 	defer client.Close()

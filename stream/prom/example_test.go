@@ -2,7 +2,6 @@ package prom_test
 
 import (
 	"log"
-	"log/slog"
 	"net/http"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,7 +12,7 @@ import (
 )
 
 func ExampleNewCollector() {
-	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open("data", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -22,7 +22,7 @@ func Example() {
 	check(err)
 	defer os.RemoveAll(dir)
 	defer slog.SetLogLoggerLevel(slog.SetLogLoggerLevel(slog.LevelWarn))
-	eng, err := stream.Open(dir+"/log", &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open(dir+"/log", nil)
 	check(err)
 	defer eng.Close()
 	ctx, stop := context.WithCancel(context.Background())

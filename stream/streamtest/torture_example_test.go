@@ -31,7 +31,7 @@ func placeOrders(ctx context.Context, c stream.Client) error {
 func writeInvoices(ctx context.Context, c stream.Client) error {
 	return c.Process(ctx, stream.ProcessConfig{
 		Producer: stream.ProducerConfig{TransactionalID: "billing"},
-		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}, Reset: stream.ResetEarliest},
+		Consumer: stream.ConsumerConfig{Group: "billing", Topics: []string{"orders"}},
 	}, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
 		for _, r := range rs {
 			tx.Produce(ctx, &stream.Record{Topic: "invoices", Value: r.Value}, nil)
@@ -80,7 +80,7 @@ func TestTortureExampleOfAConsumer(t *testing.T) {
 		ctx := t.Context()
 		t.Go(func() error { return placeOrders(ctx, c) })
 		co, err := c.NewConsumer(ctx, stream.ConsumerConfig{
-			Group: "shipping", Topics: []string{"orders"}, Reset: stream.ResetEarliest,
+			Group: "shipping", Topics: []string{"orders"},
 		})
 		if err != nil {
 			return err

@@ -2,7 +2,6 @@ package web_test
 
 import (
 	"log"
-	"log/slog"
 	"net/http"
 	"os"
 
@@ -11,7 +10,7 @@ import (
 )
 
 func ExampleHandler() {
-	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open("data", nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -62,7 +62,7 @@ func (s *Spool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Drain posts the lines to the sink, in order and at least once, until ctx ends.
 func (s *Spool) Drain(ctx context.Context, client *http.Client, sink string) error {
 	consumer, err := s.client.NewConsumer(ctx, stream.ConsumerConfig{
-		Group: "sink", Topics: []string{"lines"}, Reset: stream.ResetEarliest, ManualCommit: true,
+		Group: "sink", Topics: []string{"lines"}, ManualCommit: true,
 	})
 	if err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"log"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -25,7 +24,7 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	eng, err := stream.Open("data", &stream.Options{Logger: slog.Default()})
+	eng, err := stream.Open("data", nil)
 	if err != nil {
 		return err
 	}

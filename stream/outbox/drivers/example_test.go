@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"log/slog"
 
 	_ "modernc.org/sqlite"
 
@@ -26,7 +25,7 @@ func Example() {
 	db.SetMaxOpenConns(1)
 	_, err = db.Exec("CREATE TABLE orders (item TEXT); CREATE TABLE shipments (item TEXT)")
 	check(err)
-	client, err := stream.OpenMemory(&stream.Options{Logger: slog.Default()})
+	client, err := stream.OpenMemory(nil)
 	check(err)
 	defer client.Close()
 	q, err := job.Open(ctx, client, job.Config{Name: "shipping"})
