@@ -22,11 +22,16 @@ var (
 	_ message.SubscribeInitializer = (*watermill.Subscriber)(nil)
 )
 
+// inGroup returns the settings of a subscriber that starts at the oldest message, as a group does by default.
 func inGroup(group string) watermill.SubscriberConfig {
-	return watermill.SubscriberConfig{
+	config := watermill.SubscriberConfig{
 		Consumer:     stream.ConsumerConfig{Group: group},
 		CloseTimeout: 2 * time.Second, // several tests leave a message unanswered, in real time
 	}
+	if group == "" {
+		config.Consumer.Reset = stream.ResetEarliest
+	}
+	return config
 }
 
 func subscriber(t *testing.T, eng stream.Client, c watermill.SubscriberConfig) *watermill.Subscriber {
@@ -66,10 +71,7 @@ func TestConformance(t *testing.T) {
 	t.Run("WithoutGroup", func(t *testing.T) {
 		features.NewSubscriberReceivesOldMessages = true
 		tests.TestNewSubscriberReceivesOldMessages(t, tests.TestContext{TestID: tests.NewTestID(), Features: features},
-			func(t *testing.T) (message.Publisher, message.Subscriber) {
-				fromStart := watermill.SubscriberConfig{Consumer: stream.ConsumerConfig{Reset: stream.ResetEarliest}}
-				return publisher(t, eng), subscriber(t, eng, fromStart)
-			})
+			func(t *testing.T) (message.Publisher, message.Subscriber) { return grouped(t, "") })
 	})
 }
 
