@@ -88,6 +88,7 @@ func (l *Log) write(p *producer, b batch.Batch, o AppendOptions) (Appended, erro
 	if err != nil {
 		return Appended{}, err
 	}
+	l.noteAppend(s, max(s.maxTime.Timestamp, b.MaxTimestamp()))
 	l.o.Gate.pass()
 	base := l.end.Load()
 	b.SetOffset(base, l.o.Epoch)

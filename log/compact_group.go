@@ -30,6 +30,9 @@ type cleaner struct {
 	filler   []byte
 	sources  []string // the names of the group's files
 
+	hasSurvivors bool       // the current source keeps a record
+	inherited    AppendTime // see noteSurvivors
+
 	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again
 	removedAborts []int64        // offsets of the abort markers that were removed, ascending
 	// met is non-nil if it is unknown which transactions began before the group. The first marker of each producer is then kept, and
@@ -109,7 +112,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 		err = l.mergeAborted(group, c.t, c.removedAborts)
 	}
 	if err == nil {
-		err = l.swap(group, c.t, p.c.Ready)
+		err = c.swapWithAppendTime(group)
 	}
 	if err != nil {
 		return errors.Join(err, l.removeCleaned(c.t.name(suffixCleaned)))
@@ -218,8 +221,12 @@ func (l *Log) checkSpace(size int64) error {
 func (c *cleaner) run(group []*segment) error {
 	for _, s := range group {
 		c.keepMarkersOfSnapshot(s)
+		c.hasSurvivors = false
 		if err := c.p.readSegment(s, c.cleanBatch); err != nil {
 			return err
+		}
+		if c.hasSurvivors {
+			c.noteSurvivors(s)
 		}
 	}
 	if err := c.appendFiller(); err != nil {
@@ -261,6 +268,7 @@ func (c *cleaner) cleanBatch(b batch.Batch) (err error) {
 	if b.Transactional() && !b.Control() {
 		c.needsMarker[b.ProducerID()] = true
 	}
+	c.hasSurvivors = c.hasSurvivors || (out.Count() > 0 && !b.Control())
 	c.due = b.BaseOffset()
 	if err := c.appendFiller(); err != nil {
 		return err

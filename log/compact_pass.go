@@ -353,11 +353,11 @@ func (p *pass) fitsSpan(span *timeSpan, s *segment) bool {
 	if oldest < 0 { // compaction has emptied it
 		return true
 	}
-	newest, isKnown := p.l.greatestTime(s, p.c.Now)
+	newest, isKnown := p.l.expiryTime(s, p.c.Now)
 	if !isKnown || !isPlausible(oldest, p.c.Now) { // it expires by the time of its file, which a merge would renew
 		return false
 	}
-	span.oldest = min(span.oldest, oldest)
+	span.oldest = min(span.oldest, max(oldest, p.l.lastAppend(s, p.c.Now)))
 	span.newest = max(span.newest, newest)
 	return span.newest-span.oldest <= p.c.MergeSpan.Milliseconds()
 }

@@ -28,6 +28,7 @@
 //     batches, so indexes, cursors and committed offsets do not notice it. No checksum covers a base offset, so only
 //     this rule reveals a damaged one.
 //   - The log start offset never goes back, is durable before anything is removed, and never exceeds the synced end.
+//   - A segment expires only when its greatest timestamp and its last append are both too old. A rewrite keeps that time.
 //   - Compaction removes only superseded records, expired tombstones, records without a key, and aborted records. The
 //     others keep their offsets, order and timestamps. It stops at the last stable offset and acts only on durable
 //     markers. A marker outlives every batch of its transaction.

@@ -96,6 +96,10 @@ func (p *pass) groupOf(s *segment) (g gcGroup, ok bool, err error) {
 		s.garbage = c
 	}
 	c := s.garbage
+	if c.oldest <= c.newest { // it keeps records, which expire no sooner than its last append
+		last := p.l.lastAppend(s, p.gc.Now)
+		c.oldest, c.newest = max(c.oldest, last), max(c.newest, last)
+	}
 	due := c.garbage*3 >= size || (exact && c.garbage > 0)
 	return gcGroup{[]*segment{s}, size, c.garbage, c.oldest, c.newest, due}, true, nil
 }

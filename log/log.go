@@ -76,6 +76,7 @@ type Options struct {
 	RecoveryPoint int64              // last known durable end
 	Epoch         int32              // leader epoch of new batches
 	Skips         []Range            // ranges in which readers skip damage
+	AppendTimes   []AppendTime       // what AppendTimeStore has recorded, by offset
 	Sketch        []byte             // what Log.Sketch has returned last; may be nil
 	ReadOnly      bool               // nothing is written; see Refresh
 	// DefersNames moves three syncs from the first append in a new directory to the first sync of its records.
@@ -99,8 +100,10 @@ type Options struct {
 	// Reserve, if set, returns how many bytes appends of records must leave free, overriding MinFree. It is called with the log locked.
 	Reserve func() int64
 
-	// Now is the wall clock in ms, for Settings.AppendTime.
+	// Now is the wall clock in ms, for Settings.AppendTime and AppendTimeStore.
 	Now func() int64
+	// AppendTimeStore lets retention count the time of a segment's last append. nil: only timestamps count.
+	AppendTimeStore AppendTimeStore
 	// MayBegin is called before a batch begins a transaction, and its error fails the append (KIP-890). It runs with
 	// locks held and must not call into the log. nil allows every transaction.
 	MayBegin func(producerID int64, epoch int16) error
@@ -235,6 +238,8 @@ type Log struct {
 	forgotten forgottenProducers
 	resolved  resolvedTxns
 	sketch    sketch
+
+	appendTimes appendTimes
 }
 
 type failure struct{ err error }

@@ -33,6 +33,7 @@ func Open(o Options) (*Log, error) {
 	}
 	l.sketch.decode(o.Sketch)
 	l.o.Sketch = nil
+	l.appendTimes.list, l.o.AppendTimes = o.AppendTimes, nil
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
 	l.firstUnstable.Store(noneOpen)
@@ -85,6 +86,7 @@ func Open(o Options) (*Log, error) {
 		l.Abandon()
 		return nil, fmt.Errorf("open %s: %w", o.TopicPartition, err)
 	}
+	l.noteRecoveredAppends()
 	l.alignSketch()
 	l.startMarks = files.startMarks
 	l.markStart()

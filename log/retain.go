@@ -14,7 +14,7 @@ import (
 // Retention holds the age and size limits for Retain.
 type Retention struct {
 	Now   int64         // wall clock in ms
-	Age   time.Duration // segments whose greatest timestamp is older are removed (retention.ms); negative: no limit
+	Age   time.Duration // segments whose greatest timestamp and last append are older go (retention.ms); negative: no limit
 	Bytes int64         // old segments are removed while the rest hold this many bytes (retention.bytes); negative: no limit
 	// Skew is how far Now may be ahead of the true time. Segments that have expired at Now but not at Now-Skew are removed slowly: each
 	// call removes no more than Most of them, and never the active one.
@@ -37,13 +37,14 @@ type Removed struct {
 	Bytes     int64
 	LogStart  int64 // log start offset now
 	Postponed int   // segments that stay because the clock is in doubt
-	// Next is the earliest time in ms at which Retain would remove or roll a segment by age, unless records with past
-	// timestamps are appended.
+	// Next is the earliest time in ms at which Retain would remove or roll a segment by age. Appending records with past
+	// timestamps can make a roll due sooner.
 	Next int64
 }
 
 // Retain removes segments from the oldest on: those before the log start offset, those above the size limit, and those
-// that are too old, the last one included. For timestamps in the far future the file's modification time counts. The
+// that are too old, the last one included. A segment is as old as the later of its greatest timestamp and its last append
+// (appendtimes.go). For timestamps in the far future the file's modification time counts. The
 // log start offset is durable before anything is removed, and readers keep their batches. A second call at the same
 // time removes only what Skew has held back.
 //
@@ -77,14 +78,14 @@ func (l *Log) nextDue(r Retention) int64 {
 	next := int64(math.MaxInt64)
 	rw := l.segments.Load()
 	if sealed := rw.sealed(); len(sealed) > 0 && r.Age >= 0 {
-		t, _ := l.greatestTime(sealed[0], r.Now)
+		t, _ := l.expiryTime(sealed[0], r.Now)
 		next = after(t, r.Age)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	began, last := r.Now, r.Now // of what is appended from now on
 	if s := rw.active; s != nil && s.written.Load() > 0 {
-		began, last = s.began(r.Now), l.lastTime(s, r.Now)
+		began, last = s.began(r), l.lastTime(s, r.Now)
 		next = min(next, l.earlyRollDue(s, r))
 	}
 	next = min(next, after(began, l.settings.Load().SegmentAge))
@@ -159,7 +160,7 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 	maybe := n // the end of those that have expired at r.Now
 	for i := n; i < len(sealed); i++ {
 		s := sealed[i]
-		t, ok := l.greatestTime(s, r.Now)
+		t, ok := l.expiryTime(s, r.Now)
 		if !ok {
 			continue // an unreadable segment is removed with the next one
 		}
@@ -180,6 +181,12 @@ func (l *Log) expired(sealed []*segment, r Retention) (n, held int) {
 	// All segments that have surely expired are removed, and at most r.Most of those that are in doubt.
 	n = max(sure, min(slow, sure+r.Most))
 	return n, maybe - n
+}
+
+// expiryTime is the time in ms from which the age of a sealed segment counts; ok is false if it is unknown.
+func (l *Log) expiryTime(s *segment, now int64) (t int64, ok bool) {
+	t, ok = l.greatestTime(s, now)
+	return max(t, l.lastAppend(s, now)), ok
 }
 
 // greatestTime is the greatest timestamp in a sealed segment, in ms; ok is false if it is unknown.
@@ -222,7 +229,7 @@ func (l *Log) rollIdle(r Retention) error {
 		s.seen = r.Now
 	}
 	now := TrustedNow(r.Now, r.Skew)
-	if now-s.began(r.Now) > l.settings.Load().SegmentAge.Milliseconds() || l.allGone(s, r) {
+	if now-s.began(r) > l.settings.Load().SegmentAge.Milliseconds() || l.allGone(s, r) {
 		return l.rollNow(s)
 	}
 	if now < l.earlyRollDue(s, r) {
@@ -233,25 +240,29 @@ func (l *Log) rollIdle(r Retention) error {
 }
 
 // began returns the time from which the active segment's age counts: its first record's timestamp if that is plausible, and otherwise
-// the time at which Retain first saw the segment.
-func (s *segment) began(now int64) int64 {
-	if !isPlausible(s.firstTime, now) {
+// the time at which Retain first saw the segment. With a limit of age, a first append that came later counts. Otherwise a trickle of old
+// records would get a segment at each call, and each would stay for the whole retention.
+func (s *segment) began(r Retention) int64 {
+	if !isPlausible(s.firstTime, r.Now) {
 		return s.seen
+	}
+	if r.Age >= 0 && isPlausible(s.firstAppend, r.Now) {
+		return max(s.firstTime, s.firstAppend)
 	}
 	return s.firstTime
 }
 
-// lastTime returns the greatest timestamp of the active segment or, if that is implausible, its modification time. The
-// latter lags for writes to a mapped file.
+// lastTime is expiryTime for the active segment. If the greatest timestamp is implausible it uses the modification time, which lags for
+// writes to a mapped file.
 func (l *Log) lastTime(s *segment, now int64) int64 {
 	if t := s.maxTime.Timestamp; isPlausible(t, now) {
-		return t
+		return max(t, l.lastAppend(s, now))
 	}
 	info, err := l.o.FS.Stat(s.name(suffixLog))
 	if err != nil {
 		return now
 	}
-	return info.ModTime.Add(modTimeLag).UnixMilli()
+	return max(info.ModTime.Add(modTimeLag).UnixMilli(), l.lastAppend(s, now))
 }
 
 const (
@@ -316,6 +327,7 @@ func (l *Log) removeUpTo(start int64) (Removed, error) {
 		for _, s := range old {
 			s.stopWrites()
 		}
+		l.dropAppendTimes(0, old[len(old)-1].next)
 		if first := l.segments.Load().first(); l.hasMarkers.Load() && first != nil {
 			_ = l.o.Checkpoints.DropTxnIndexes(first.base) // stale keys only cost space
 		}

@@ -17,7 +17,7 @@ type EarlyRoll struct {
 // l.mu is held.
 func (l *Log) earlyRollDue(s *segment, r Retention) int64 {
 	// The age also counts from the last early roll. Otherwise a load of records with old timestamps would roll at each call.
-	began := s.began(r.Now)
+	began := s.began(r)
 	if isPlausible(l.mu.lastEarlyRoll, r.Now) {
 		began = max(began, l.mu.lastEarlyRoll)
 	}

@@ -99,6 +99,7 @@ func (l *Log) seal(s *segment, syncHints bool) error {
 			return err
 		}
 	}
+	_ = l.storeAppendTime(s) // if the store has failed, so does the recovery point that follows
 	s.sealTimeIndex()
 	if err := s.writeIndexes(l.o.FS, syncHints); err != nil {
 		return l.storageError(err)

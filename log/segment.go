@@ -61,8 +61,11 @@ type segment struct {
 	unindexed int64 // bytes since the last index entry
 	firstTime int64 // max timestamp of the first batch, for the segment's age
 	maxTime   index.TimeEntry
-	swapped   bool   // read-only: its file is still called .swap
-	id        uint64 // read-only: identifies the file, whose name may be reused
+	// firstAppend is the time of the first append, and appendedBy what noteAppend has kept last. Both are ms, and 0 if from before Open.
+	firstAppend, appendedBy int64
+
+	swapped bool   // read-only: its file is still called .swap
+	id      uint64 // read-only: identifies the file, whose name may be reused
 	// read-only: the offset expected at written
 	at         int64
 	damaged    bool                                  // found by compaction; guarded by Log.compactMu

@@ -215,9 +215,9 @@ type TopicConfig struct {
 	// Retention is the age at which a segment is deleted (retention.ms). By default there is no limit; the minimum is 1 ms. A
 	// topic that is created with a Retention also starts new segments sooner: see "When a segment ends" at TopicConfig.
 	//
-	// The age counts from the highest Record.Timestamp in the segment. If that timestamp is missing or over an hour ahead, the
-	// file's modification time counts, so preserve those times when you copy files. If the clock is set back, earlier records
-	// stay longer. For a jump ahead, see Events.ClockJumped.
+	// The age counts from the highest Record.Timestamp in the segment or from its last append, whichever is later. On Kafka only the
+	// timestamp counts. For a timestamp that is missing or over an hour ahead, the file's modification time stands in. If the clock
+	// is set back, earlier records stay longer. For a jump ahead, see Events.ClockJumped.
 	Retention time.Duration
 	// DeleteRetention is how long compaction keeps tombstones, counted from the pass that first sees them (delete.retention.ms).
 	// The default is 24 h. To not keep them at all, set "0" in Config. The setting also applies to transaction markers whose

@@ -172,6 +172,10 @@ func (p *Partition) raiseRecoveryPoint(replay *Replay, t journal.Target) error {
 	if err != nil || end <= stored.RecoveryPoint {
 		return err
 	}
+	// The crash may have taken the time of these appends. The log makes up for that only after the recovery point.
+	if err := (checkpoints{p}).SetAppendTime(log.AppendTime{Offset: t.Number, Time: p.b.clock.millis()}, false); err != nil {
+		return err
+	}
 	return asDefiniteFailure(p.b.meta.SetRecoveryPoint(p.id, end, false))
 }
 

@@ -217,39 +217,45 @@ func (p *Partition) openLog(last *LogHandle, journalledEnd int64) (*LogHandle, e
 	if err != nil {
 		return nil, err
 	}
+	appendTimes, err := p.appendTimes()
+	if err != nil {
+		return nil, err
+	}
 	o := log.Options{
-		FS:             b.o.FS,
-		Dir:            p.dir(),
-		Quarantine:     path.Join(b.o.Dir, datadir.Quarantine),
-		TopicPartition: p.tp,
-		TopicID:        meta.TopicID(p.id.Topic).String(),
-		Checkpoints:    checkpoints{p},
-		Events:         p.logEvents(),
-		LogStart:       st.LogStart,
-		Cleaned:        st.Cleaned,
-		GCWatermark:    st.GCWatermark,
-		TxnIndexes:     txns,
-		Skips:          skips,
-		Sketch:         p.loadSketch(),
-		Dirty:          st.Dirty,
-		CacheIntact:    st.Dirty && p.cacheIntact(),
-		RecoveryPoint:  st.RecoveryPoint,
-		JournalledEnd:  journalledEnd,
-		Epoch:          b.epoch.Load(),
-		Settings:       p.b.logSettings(p.t, p.t.config.Load()),
-		MinFree:        b.o.MinFree,
-		Reserve:        b.reserve,
-		Syncs:          b.syncs,
-		Counts:         b.logCounts.next(),
-		Now:            b.clock.millis,
-		Files:          b.files,
-		Journal:        b.journal,
-		Advanced:       p.watchers.wake,
-		MayBegin:       p.verifyTxn,
-		Gate:           &b.Backups.gate,
-		Rewritten:      b.Remote.rewritten(),
-		Pace:           b.o.pace,
-		DefersNames:    b.openedLogs.Add(1) > FewLogs,
+		FS:              b.o.FS,
+		Dir:             p.dir(),
+		Quarantine:      path.Join(b.o.Dir, datadir.Quarantine),
+		TopicPartition:  p.tp,
+		TopicID:         meta.TopicID(p.id.Topic).String(),
+		Checkpoints:     checkpoints{p},
+		AppendTimeStore: checkpoints{p},
+		Events:          p.logEvents(),
+		LogStart:        st.LogStart,
+		Cleaned:         st.Cleaned,
+		GCWatermark:     st.GCWatermark,
+		TxnIndexes:      txns,
+		Skips:           skips,
+		AppendTimes:     appendTimes,
+		Sketch:          p.loadSketch(),
+		Dirty:           st.Dirty,
+		CacheIntact:     st.Dirty && p.cacheIntact(),
+		RecoveryPoint:   st.RecoveryPoint,
+		JournalledEnd:   journalledEnd,
+		Epoch:           b.epoch.Load(),
+		Settings:        p.b.logSettings(p.t, p.t.config.Load()),
+		MinFree:         b.o.MinFree,
+		Reserve:         b.reserve,
+		Syncs:           b.syncs,
+		Counts:          b.logCounts.next(),
+		Now:             b.clock.millis,
+		Files:           b.files,
+		Journal:         b.journal,
+		Advanced:        p.watchers.wake,
+		MayBegin:        p.verifyTxn,
+		Gate:            &b.Backups.gate,
+		Rewritten:       b.Remote.rewritten(),
+		Pace:            b.o.pace,
+		DefersNames:     b.openedLogs.Add(1) > FewLogs,
 	}
 	o.ReadOnly = b.o.ReadOnly
 	if b.lockedByOther || p.t.isFound {
@@ -343,6 +349,20 @@ func (c checkpoints) SetTxnIndex(base int64, t log.TxnIndex, sync bool) error {
 
 func (c checkpoints) DropTxnIndexes(base int64) error {
 	return asDefiniteFailure(c.p.b.meta.DropTxnIndexes(c.p.id, base))
+}
+
+func (c checkpoints) SetAppendTime(t log.AppendTime, sync bool) error {
+	return asDefiniteFailure(c.p.b.meta.SetAppendTime(c.p.id, meta.AppendTime(t), sync))
+}
+
+func (c checkpoints) DropAppendTime(offset int64) error {
+	return asDefiniteFailure(c.p.b.meta.DropAppendTime(c.p.id, offset))
+}
+
+// appendTimes returns what checkpoints.SetAppendTime has recorded.
+func (p *Partition) appendTimes() (all []log.AppendTime, err error) {
+	err = p.b.meta.AppendTimes(p.id, func(t meta.AppendTime) { all = append(all, log.AppendTime(t)) })
+	return all, err
 }
 
 // txnIndexes returns what checkpoints.SetTxnIndex has recorded.

@@ -13,7 +13,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 )
 
-// maxRetentionInterval bounds the time between two checks of a partition: records may already be old when appended.
+// maxRetentionInterval bounds the time between two checks of a partition: records with old timestamps can make a roll due sooner.
 const maxRetentionInterval = 5 * time.Minute
 
 // clockRecheckAfter is how far the wall clock may advance within a round of retention before it is checked for a jump again.

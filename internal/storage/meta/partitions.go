@@ -15,6 +15,7 @@ type PartitionID struct {
 }
 
 const (
+	kindAppendTime  = 'a'
 	kindCleaned     = 'c'
 	kindSketch      = 'd'
 	kindEpoch       = 'e'
