@@ -15,7 +15,13 @@ import (
 type Compaction struct {
 	Now             int64         // wall clock in ms
 	DeleteRetention time.Duration // how long a tombstone is kept after the first pass that met it (delete.retention.ms)
-	MinLag          time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
+	// UnreadRetention, if positive, takes the place of DeleteRetention for the tombstones from offset Unread on, which a reader has yet
+	// to pass. It must not be shorter.
+	UnreadRetention time.Duration
+	Unread          int64
+	// RemovesTombstones, if not nil, is called before expired tombstones are removed, with the offset of the last. Its error ends the pass.
+	RemovesTombstones func(last int64) error
+	MinLag            time.Duration // segments with a record that is younger are left alone (min.compaction.lag.ms)
 	// MergeSpan, if positive, prevents merging segments whose timestamps differ by more than this. A merge would delay retention, which
 	// uses the newest timestamp of a segment.
 	MergeSpan time.Duration
@@ -123,7 +129,7 @@ const maxMapBytes = 1 << 36
 // Compact runs one compaction pass. It maps each key in the uncompacted segments to its last offset, until the map is
 // full. Then it rewrites all segments up to there without the superseded records. Records keep their offsets and order.
 // An empty batch without a producer covers the offsets of removed batches, so a segment has no gaps between batches.
-// Tombstones stay for DeleteRetention. Batches that a producer may retry stay for ProducerExpiry, empty if necessary.
+// Tombstones stay for DeleteRetention or UnreadRetention. Batches that a producer may retry stay for ProducerExpiry, empty if necessary.
 // A marker stays for DeleteRetention after the last batch of its transaction has gone.
 //
 // The active segment is never touched. A damaged segment is left unchanged and reported once. Reads, appends and

@@ -51,6 +51,7 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	c.needsMarker = maps.Clone(p.needsMarker)
 	c.t.indexes.Store(newIndexes(first.base))
 	c.t.next = last.next
+	p.tombstonesEnd = 0
 	// Keep the sources open for their readers: their names are about to be reused.
 	pinned := 0
 	defer func() {
@@ -107,6 +108,9 @@ func (p *pass) rewriteGroup(group []*segment) (err error) {
 	}
 	if err == nil && p.gc != nil {
 		err = l.confirmGC(*p.gc, first.base, last.next)
+	}
+	if err == nil && p.tombstonesEnd > 0 && p.c.RemovesTombstones != nil {
+		err = p.c.RemovesTombstones(p.tombstonesEnd - 1)
 	}
 	if err == nil {
 		err = l.mergeAborted(group, c.t, c.removedAborts)

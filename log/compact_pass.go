@@ -32,6 +32,8 @@ type pass struct {
 	// firstSkipped is the first offset at which the pass had to keep records that it could not read. A tombstone may
 	// delete one of them, so later tombstones stay. The stored cleaner point stops here, and the next Open tries again.
 	firstSkipped int64
+	// tombstonesEnd is the offset after the last expired tombstone that the current group loses; 0: it loses none.
+	tombstonesEnd int64
 	// repeatable holds the last offsets of batches that producers may retry.
 	repeatable map[int64]struct{}
 	aborted    abortedSet // the aborted transactions
@@ -377,11 +379,20 @@ func (p *pass) keep(b batch.Batch, r *batch.Record) bool {
 	} else if p.keys.get(p.keys.hash(r.Key)) >= 0 {
 		return false
 	}
-	if r.Value != nil {
+	if r.Value != nil || !p.hasExpired(b, r.Offset) {
 		return true
 	}
+	p.tombstonesEnd = r.Offset + 1
+	return false
+}
+
+// hasExpired reports whether the tombstone at an offset in b may be removed.
+func (p *pass) hasExpired(b batch.Batch, offset int64) bool {
 	horizon, ok := b.DeleteHorizon()
-	return !ok || horizon > p.c.Now || p.firstSkipped <= r.Offset
+	if p.c.UnreadRetention > 0 && offset >= p.c.Unread {
+		horizon += (p.c.UnreadRetention - p.c.DeleteRetention).Milliseconds()
+	}
+	return ok && horizon <= p.c.Now && offset < p.firstSkipped
 }
 
 // horizon is the delete horizon in ms that the pass gives to tombstones and markers.

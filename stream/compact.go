@@ -19,7 +19,7 @@ type CompactInfo struct {
 // covers all records that were acknowledged before the call:
 //
 //   - With CleanupCompact, it removes each value that a later record has replaced or deleted, regardless of
-//     min.cleanable.dirty.ratio. It also removes each tombstone that has outlived DeleteRetention.
+//     min.cleanable.dirty.ratio. It also removes each tombstone that has outlived DeleteRetention, without waiting for groups.
 //   - With DeleteFinished, it removes each record that all queues and groups have finished.
 //
 // If Compact returns nil, neither the topic's segments nor the journal have those records, even after a crash. Backups and the

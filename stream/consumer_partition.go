@@ -143,6 +143,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 		if ok {
 			pc.moveTo(o.Offset, o.LeaderEpoch)
 			pc.committed = o.Offset
+			pc.p.WarnIfTombstoneMissed(c.c.Group, o)
 			return nil
 		}
 	}

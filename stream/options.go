@@ -220,8 +220,10 @@ type TopicConfig struct {
 	// is set back, earlier records stay longer. For a jump ahead, see Events.ClockJumped.
 	Retention time.Duration
 	// DeleteRetention is how long compaction keeps tombstones, counted from the pass that first sees them (delete.retention.ms).
-	// The default is 24 h. To not keep them at all, set "0" in Config. The setting also applies to transaction markers whose
-	// records are gone.
+	// By default they stay for 24 h, and then until each group with an offset in the partition has committed past them, but for at
+	// most 30 days. With this setting, on Kafka and in Engine.Compact, they wait for no group. The logger of an engine gets a warning
+	// for each group that misses one. To not keep them at all, set "0" in Config. The setting also applies to transaction markers
+	// whose records are gone.
 	DeleteRetention time.Duration
 	// MaxCompactionLag is the age at which a record is compacted, however little of the log is new (max.compaction.lag.ms). By
 	// default there is no limit. The setting bounds how long a value outlives its tombstone. It also caps segment.ms. The

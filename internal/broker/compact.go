@@ -72,23 +72,27 @@ func (c *cleaner) compact(topics []*Topic) bool {
 	return any
 }
 
-// compactPartition runs passes until none is left, and returns the last one. See log.Compaction for evenIfClean.
-func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, evenIfClean bool) (log.Compacted, error) {
+// compactPartition runs passes until none is left, and returns the last one. onDemand says that the user has asked for them.
+func (c *cleaner) compactPartition(ctx context.Context, f *LogHandle, onDemand bool) (log.Compacted, error) {
 	for {
 		cfg := f.p.t.config.Load()
 		if !cfg.Compact {
 			return log.Compacted{}, errCompactionOff
 		}
-		done, err := f.l.Compact(ctx, log.Compaction{
+		pass := log.Compaction{
 			Now:             c.trustedNow(),
 			DeleteRetention: cfg.DeleteRetention,
 			MinLag:          cfg.MinLag,
 			MergeSpan:       cfg.compactionSpan(),
-			EvenIfClean:     evenIfClean,
+			EvenIfClean:     onDemand,
 			MapBytes:        c.b.o.Clean.Memory,
 			Pace:            c.throttleCompaction,
 			Ready:           func() error { return c.beforeSwap(f.p) },
-		})
+		}
+		if err := f.p.guardTombstones(&pass, cfg, onDemand); err != nil {
+			return log.Compacted{}, err
+		}
+		done, err := f.l.Compact(ctx, pass)
 		c.reportCompaction(f, done)
 		if err != nil || !done.More {
 			return done, err

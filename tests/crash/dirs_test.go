@@ -154,6 +154,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithBounds {
 			t.Run(version+"/"+oldBounds, func(t *testing.T) { openOldBounds(t, filepath.Join(home, oldBounds)) })
 		}
+		if numberOfArchive(t, version) >= firstWithCleaning {
+			t.Run(version+"/"+oldCleaning, func(t *testing.T) { openOldCleaning(t, filepath.Join(home, oldCleaning)) })
+		}
 		if numberOfArchive(t, version) >= firstWithDeletions {
 			t.Run(version+"/"+oldDeletions, func(t *testing.T) { openOldDeletions(t, filepath.Join(home, oldDeletions)) })
 		}
@@ -345,6 +348,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldForwardDir(t, filepath.Join(home, oldForward))
 	makeOldDeletionsDir(t, filepath.Join(home, oldDeletions))
 	makeOldBoundsDir(t, filepath.Join(home, oldBounds))
+	makeOldCleaningDir(t, filepath.Join(home, oldCleaning))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

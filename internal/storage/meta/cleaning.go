@@ -1,5 +1,10 @@
 package meta
 
+import (
+	"encoding/binary"
+	"slices"
+)
+
 // AppendTime says that the last append to the segment that holds Offset was not after Time, in ms.
 type AppendTime struct{ Offset, Time int64 }
 
@@ -32,4 +37,27 @@ func (s *Store) AppendTimes(p PartitionID, fn func(AppendTime)) error {
 		}
 		return err
 	})
+}
+
+// MissedTombstone is the last tombstone that compaction has removed before every group had passed it.
+type MissedTombstone struct {
+	Offset int64
+	Time   int64 // of the removal, in ms
+}
+
+// SetMissedTombstone durably records m for p.
+func (s *Store) SetMissedTombstone(p PartitionID, m MissedTombstone) error {
+	return s.set(p.key(kindMissed, ""), slices.Concat(putInt64(m.Offset), putInt64(m.Time)), true)
+}
+
+// MissedTombstone returns what SetMissedTombstone has recorded, or the zero value.
+func (s *Store) MissedTombstone(p PartitionID) (m MissedTombstone, err error) {
+	_, err = s.get(p.key(kindMissed, ""), func(v []byte) error {
+		if len(v) != 16 {
+			return corrupt("missed tombstone", v)
+		}
+		m = MissedTombstone{int64(binary.BigEndian.Uint64(v)), int64(binary.BigEndian.Uint64(v[8:]))}
+		return nil
+	})
+	return m, err
 }

@@ -19,6 +19,7 @@ const (
 	kindCleaned     = 'c'
 	kindSketch      = 'd'
 	kindEpoch       = 'e'
+	kindMissed      = 'g'
 	kindLoss        = 'l'
 	kindRemoved     = 'm'
 	kindName        = 'n'
