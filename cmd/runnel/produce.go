@@ -124,7 +124,7 @@ func (p *consoleProducer) run(t *ops.Target) error {
 	// This also checks the topic, before any input is taken.
 	err := ops.ListTopics.Run(p.a.ctx, t, request, func(topic ops.Topic) error {
 		p.format.maxRecordBytes = topic.MaxMessageBytes()
-		p.guard = timestampGuard{topic: topic, now: p.a.now, notes: newInputNotes(p.a.out.Notef), isImport: isImport}
+		p.guard = timestampGuard{topic: topic, now: p.a.now, notes: newInputNotes(p.a.out.Notef), isImport: isImport, onCluster: t.IsCluster()}
 		return nil
 	})
 	if errors.Is(err, stream.ErrUnknownTopic) && !t.IsCluster() {

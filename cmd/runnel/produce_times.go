@@ -99,6 +99,8 @@ type timestampGuard struct {
 	// isImport says that the timestamps are from --timestamp-field, and makes their loss an error. Whole records in JSON only get a
 	// note, since a copy of a topic may well contain some that have just expired.
 	isImport bool
+	// onCluster says that the topic may be Kafka's, whose retention goes by timestamps alone.
+	onCluster bool
 }
 
 // check takes the timestamp of a line, which is -1 if the input gives none.
@@ -127,7 +129,7 @@ func (g *timestampGuard) loss(timestamp, age int64) error {
 			"to keep them, set its message.timestamp.type to CreateTime", g.topic.Topic)
 	}
 	retention, err := strconv.ParseInt(config["retention.ms"], 10, 64)
-	expires := err == nil && retention >= 0 && config["cleanup.policy"] != "compact"
+	expires := g.onCluster && err == nil && retention >= 0 && config["cleanup.policy"] != "compact"
 	if expires && age > retention {
 		return fmt.Errorf("the timestamp %s is older than the retention.ms=%d of topic %s, which can delete the record at once; "+
 			"to keep it, raise that setting, or set it to -1", formatTime(time.UnixMilli(timestamp)), retention, g.topic.Topic)
