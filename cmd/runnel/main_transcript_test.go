@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -26,6 +27,9 @@ var update = flag.Bool("update", false, "rewrite the output in the transcripts")
 var testTime = time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 
 func testClock() time.Time { return testTime }
+
+// clockLags has a time.Duration for each test whose fixture's clock is behind testTime, while it writes records of the past.
+var clockLags sync.Map
 
 // mode is the state of a directory while commands run.
 type mode string
@@ -56,7 +60,12 @@ func newFixture(t *testing.T, m mode, fill func(*testing.T, *stream.Engine)) *fi
 	f.mask(`process \d+`, "process PID")
 	// A queue reads the clock once in a turn, and adds the real time since then to the start of an attempt.
 	f.mask(`(?m)^(\S+T03:00):\d\d\.\d{3}(Z +- +attempt )`, "${1}:00.000${2}")
-	e := kit.Must(stream.Open(f.dir, &stream.Options{WallClock: testClock}))(t)
+	clock := func() time.Time {
+		value, _ := clockLags.Load(t)
+		lag, _ := value.(time.Duration)
+		return testTime.Add(-lag)
+	}
+	e := kit.Must(stream.Open(f.dir, &stream.Options{WallClock: clock}))(t)
 	t.Cleanup(func() { kit.Check(t, e.Close()) })
 	if fill != nil {
 		fill(t, e)

@@ -85,11 +85,10 @@ func fillJobs(t *testing.T, e *stream.Engine) {
 	kit.Check(t, e.Admin().CreateTopic(ctx, "jobs", config))
 	p := kit.Must(e.NewProducer(ctx, stream.ProducerConfig{}))(t)
 	for i := range 10 {
-		kit.Must(p.ProduceSync(ctx, &stream.Record{
-			Topic: "jobs", Key: []byte{"abc"[i%3]}, Value: make([]byte, 600),
-			Timestamp: testTime.Add(time.Duration(i-10) * time.Hour),
-		}))(t)
+		clockLags.Store(t, time.Duration(10-i)*time.Hour)
+		kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "jobs", Key: []byte{"abc"[i%3]}, Value: make([]byte, 600)}))(t)
 	}
+	clockLags.Delete(t)
 	kit.Check(t, e.Admin().SetOffsets(ctx, "audit", stream.Offsets{{Topic: "jobs"}: {Offset: 3}}))
 	q := kit.Must(e.NewQueue(ctx, stream.QueueConfig{Group: "mail", Topics: []string{"jobs"}}))(t)
 	kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)...))
