@@ -23,6 +23,7 @@ type LogHandle struct {
 	// epochStarts has an entry for this handle and each earlier one since the engine was opened.
 	epochStarts []epochStart
 	refreshes   throttle
+	staysFailed atomic.Bool  // the log failed at least reopenPatience ago
 	watchesSync atomic.Bool  // a timer of syncIfStuckAt is set or running
 	lastExpiry  atomic.Int64 // last run of expireProducers, in wall clock ms
 }

@@ -308,7 +308,10 @@ func (p *Partition) cacheIntact() bool {
 func (p *Partition) logEvents() log.Events {
 	ev := p.b.logEvents
 	ev.Rolled = func() { p.b.cleaner.onRoll(p) }
-	ev.Failed = func(_ kafka.TopicPartition, err error) { p.setState(kafka.PartitionFailed, err) }
+	ev.Failed = func(_ kafka.TopicPartition, err error) {
+		p.limitReadersWait()
+		p.setState(kafka.PartitionFailed, err)
+	}
 	ev.Damaged = func(d *kafka.CorruptError) { p.markDamaged(d) }
 	return ev
 }

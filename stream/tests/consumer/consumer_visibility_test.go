@@ -97,6 +97,24 @@ func TestRecordOfAFailedSyncIsNeverVisible(t *testing.T) {
 	})
 }
 
+// A consumer that waits for a record gets the error if the partition cannot be reopened after the failed sync.
+func TestConsumerDoesNotWaitForASyncOnABrokenDisk(t *testing.T) {
+	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
+		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, MaxWait: time.Hour})
+		p := rig.NewProducer(t, eng, stream.ProducerConfig{})
+		kit.Check(t, sendValue(t.Context(), p, "first", stream.AcksSynced))
+		kit.Eq(t, "records", rig.Poll(t, c, 9), []string{"first"})
+		rig.Failing(eng, d.Sim, "topics/a-0", vfs.OpSync, vfs.OpCreate, vfs.OpTruncate)
+		kit.Is(t, sendValue(t.Context(), p, "lost", stream.AcksSynced), stream.ErrOutcomeUnknown)
+		rig.WantDuration(t, "poll", 5*time.Second, func() {
+			_, err := c.Poll(t.Context(), 9)
+			kit.Is(t, err, stream.ErrPartitionFailed)
+		})
+		d.Inject(nil)
+		kit.Advance(time.Minute)
+	})
+}
+
 // With Remote.Sync the producer waits for the store. A consumer waits only for the disk, even behind an upload that hangs.
 func TestVisibilityDoesNotWaitForTheRemoteCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
