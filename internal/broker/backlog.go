@@ -237,8 +237,8 @@ func (t *Topic) BoundCounts() BoundCounts {
 func (t *Topic) CountDropped(records int64) { t.bound.dropped.Add(records) }
 
 // Fill makes the topic full, whatever it holds, until lift is called. It is for tests of programs. The error names the topic's own bound
-// or that of its queue, if there is one.
-func (t *Topic) Fill() (lift func()) {
+// or that of its queue, if there is one. onUse is called when a caller finds it full.
+func (t *Topic) Fill(onUse func()) (lift func()) {
 	full := kafka.FullError{Bound: kafka.MaxBacklogBytes, Limit: t.Settings().MaxBacklogBytes, Topic: t.Name()}
 	if groups, _ := t.recentGroups(); len(groups) > 0 {
 		full.Reader = slices.Min(groups)
@@ -252,6 +252,7 @@ func (t *Topic) Fill() (lift func()) {
 		if isLifted.Load() {
 			return bound.NoBound(), nil
 		}
+		onUse()
 		return bound.Reading{Full: full, HoldsFor: backlogHoldsFor}, nil
 	}})
 	filled := bound.NewSet(gate)

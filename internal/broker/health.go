@@ -20,6 +20,9 @@ type health struct {
 
 // setState moves the partition to s if that is worse than its current state. PartitionFailed schedules a reopen.
 func (p *Partition) setState(s kafka.PartitionState, err error) {
+	if observe, ok := p.b.Injection.stateObserver.Load().(StateObserver); ok {
+		observe(p.tp, s)
+	}
 	p.health.Lock()
 	defer p.health.Unlock()
 	if s == kafka.PartitionDamaged && p.health.damage == nil {

@@ -30,8 +30,9 @@ type Injection struct {
 	// clock, and skips the cleaner's idle ticks. That changes no result, only the real time that a long sleep takes.
 	VirtualTime atomic.Bool
 
-	jobObservers atomic.Pointer[[]any]
-	syncFault    atomic.Pointer[SyncFault]
+	jobObservers  atomic.Pointer[[]any]
+	syncFault     atomic.Pointer[SyncFault]
+	stateObserver atomic.Value // of a StateObserver; one more generic type here would slow the builds of users
 
 	b                *Broker
 	journalSuspended bool // see Injection.SuspendJournal, whose calls are not concurrent
@@ -74,6 +75,13 @@ func (f *LogHandle) injectSyncFault(ctx context.Context, upto int64) error {
 	}
 	return nil
 }
+
+// StateObserver learns of each trouble that a partition meets, even if the partition is in that state or a worse one already. It must not
+// block.
+type StateObserver func(tp kafka.TopicPartition, state kafka.PartitionState)
+
+// ObserveStates installs the observer. It may be called at any time.
+func (in *Injection) ObserveStates(observer StateObserver) { in.stateObserver.Store(observer) }
 
 // Clients is the client half of an engine.
 type Clients interface {

@@ -265,7 +265,7 @@ func TestJobIsSetAsideOnAFullDisk(t *testing.T) {
 	withDiskRig(t, job.Config{}, func(r *rig) {
 		r.enqueueKind(newKind, "a")
 		r.enqueueKind(oldKind, "b")
-		streamtest.FillDisk(r, r.eng)
+		defer streamtest.FillDisk(r, r.eng)()
 		r.worker(oldKind)
 		kit.Advance(time.Minute)
 		r.wantEvents("b")

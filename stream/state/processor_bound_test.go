@@ -61,7 +61,7 @@ func TestProcessorWritesToItsFullInput(t *testing.T) {
 			})
 		})
 		r.settle()
-		streamtest.FillTopic(r, r.eng, stateTopic)
+		defer streamtest.FillTopic(r, r.eng, stateTopic)()
 		for range 3 {
 			r.send("a", 4)
 		}

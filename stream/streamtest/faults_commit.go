@@ -3,7 +3,6 @@ package streamtest
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -18,7 +17,7 @@ import (
 // several faults are set for the next commit, each hits one commit, in the order in which they were set.
 func FailNextCommit(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, failedCommit())
+	return setFault(t, eng, failedCommit().named("FailNextCommit"))
 }
 
 func failedCommit() *fault { return &fault{commit: &commitFault{err: errStoreFailed}} }
@@ -27,7 +26,7 @@ func failedCommit() *fault { return &fault{commit: &commitFault{err: errStoreFai
 // commit takes effect all the same. A program has to be right in both cases.
 func UnknownNextCommit(t testing.TB, eng *stream.Engine, applied bool) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, unknownCommit(applied))
+	return setFault(t, eng, unknownCommit(applied).named("UnknownNextCommit"))
 }
 
 func unknownCommit(applied bool) *fault {
@@ -38,7 +37,7 @@ func unknownCommit(applied bool) *fault {
 // aborted, and its producer gets ErrFenced from then on, also after lift. A new producer works.
 func FenceNextTxn(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, &fault{commit: &commitFault{fence: true}})
+	return setFault(t, eng, &fault{name: "FenceNextTxn", commit: &commitFault{fence: true}})
 }
 
 var errStoreFailed = fmt.Errorf("%w: %w", stream.ErrMetaFailed, errDisk)
@@ -48,13 +47,12 @@ type commitFault struct {
 	run   bool
 	err   error
 	fence bool
-	used  atomic.Bool
 }
 
 func (fs *faults) Commit(txnID string) (run bool, err error) {
 	for _, f := range fs.all() {
 		c := f.commit
-		if c == nil || (c.fence && txnID == "") || c.used.Swap(true) {
+		if c == nil || (c.fence && txnID == "") || f.fired.Swap(true) {
 			continue
 		}
 		if !c.fence {
@@ -63,7 +61,7 @@ func (fs *faults) Commit(txnID string) (run bool, err error) {
 		ctx := context.Background()
 		rival, err := fs.in.Load().eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: txnID})
 		if err != nil { // another fault is in the way
-			c.used.Store(false)
+			f.fired.Store(false)
 			return false, err
 		}
 		_ = rival.Close(ctx) // it has sent nothing

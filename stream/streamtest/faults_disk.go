@@ -30,7 +30,11 @@ var (
 // Reads, commits, the ends of transactions and changes of topics still work.
 func FillDisk(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
-	return setFault(t, eng, &fault{full: true, rule: func(op vfs.Op) error {
+	// With a reserve, the engine refuses a record before it writes.
+	isFull := func(_ stream.TopicPartition, state stream.PartitionState) bool {
+		return state == stream.PartitionDiskFull
+	}
+	return setFault(t, eng, &fault{name: "FillDisk", full: true, firesAt: isFull, rule: func(op vfs.Op) error {
 		if !writesRecords(op) {
 			return nil
 		}
@@ -50,7 +54,7 @@ func UnknownNextWrite(t testing.TB, eng *stream.Engine, topic string, kept bool)
 	if topic == "" {
 		t.Fatalf("streamtest: UnknownNextWrite needs a topic")
 	}
-	return setFault(t, eng, unknownWrite(topic, kept))
+	return setFault(t, eng, unknownWrite(topic, kept).named("UnknownNextWrite of topic %q", topic))
 }
 
 func unknownWrite(topic string, kept bool) *fault {
@@ -84,7 +88,7 @@ func FailNextSync(t testing.TB, eng *stream.Engine, topic string) (lift func()) 
 	if topic == "" {
 		t.Fatalf("streamtest: FailNextSync needs a topic")
 	}
-	return setFault(t, eng, failedSync(topic))
+	return setFault(t, eng, failedSync(topic).named("FailNextSync of topic %q", topic))
 }
 
 // failedSync fails the next sync of a segment of topic, or of any if topic is empty.
@@ -117,7 +121,7 @@ func topicOf(op vfs.Op) string {
 func FailMetadata(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	s := new(failingStore)
-	return setFault(t, eng, &fault{begin: s.begin, end: s.end, rule: s.fail})
+	return setFault(t, eng, &fault{name: "FailMetadata", begin: s.begin, end: s.end, rule: s.fail})
 }
 
 // failingStore is the state of one FailMetadata.
@@ -200,7 +204,8 @@ func TakeOffline(t testing.TB, eng *stream.Engine, topic string, partition int32
 func FlipBit(t testing.TB, eng *stream.Engine, topic string, partition int32, offset int64) (lift func()) {
 	t.Helper()
 	f := &flippedBit{tp: stream.TopicPartition{Topic: topic, Partition: partition}, offset: offset}
-	return setFault(t, eng, &fault{begin: f.flip, end: f.restore})
+	name := fmt.Sprintf("FlipBit at offset %d of %s", offset, f.tp)
+	return setFault(t, eng, &fault{name: name, begin: f.flip, end: f.restore, firesAt: f.isFound})
 }
 
 // flippedBit is the state of one FlipBit. The bit is in the last byte of the batch.
@@ -232,6 +237,10 @@ func (f *flippedBit) flip(in *instance) error {
 	f.damaged = b
 	defer p.ForgetChecks()
 	return in.disk.FlipBit(name, end-1)
+}
+
+func (f *flippedBit) isFound(tp stream.TopicPartition, state stream.PartitionState) bool {
+	return tp == f.tp && state == stream.PartitionDamaged
 }
 
 // isRepaired reports whether the batch is whole again. Recovery repairs a batch that the engine's journal still has.

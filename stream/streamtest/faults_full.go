@@ -1,6 +1,8 @@
 package streamtest
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/internals"
@@ -16,5 +18,14 @@ func FillTopic(t testing.TB, eng *stream.Engine, topic string) (lift func()) {
 	if err != nil {
 		t.Fatalf("streamtest: cannot fill the topic: %v", err)
 	}
-	return found.Fill()
+	var isSettled atomic.Bool
+	settle := func() { isSettled.Store(true) }
+	if in, ok := internals.Broker(eng).Injection.Injector.(*instance); !ok || in.machine != nil { // not under Torture; see setFault
+		requireFiring(t, fmt.Sprintf("FillTopic of topic %q", topic), callLift, isSettled.Load)
+	}
+	empty := found.Fill(settle)
+	return func() {
+		settle()
+		empty()
+	}
 }

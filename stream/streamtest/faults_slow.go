@@ -2,7 +2,9 @@ package streamtest
 
 import (
 	"context"
+	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,7 +23,7 @@ func SlowRecord(t testing.TB, eng *stream.Engine, topic string, n int, d time.Du
 		t.Fatalf("streamtest: SlowRecord needs n >= 1 and d >= 0, not %d and %v", n, d)
 	}
 	s := &slowRecord{topic: topic, delay: d, left: n}
-	return setFault(t, eng, &fault{slow: s, end: s.end})
+	return setFault(t, eng, &fault{name: fmt.Sprintf("SlowRecord %d of topic %q", n, topic), slow: s, end: s.end})
 }
 
 // slowRecord is the state of one SlowRecord.
@@ -60,6 +62,7 @@ func (fs *faults) Delay(topic string, records int, resume func()) bool {
 	defer mu.Unlock()
 	for _, f := range fs.all() {
 		if f.slow != nil && f.slow.topic == topic && f.slow.count(records, release) {
+			f.fired.Store(true)
 			holds++
 		}
 	}
@@ -100,13 +103,16 @@ func SlowNextSync(t testing.TB, eng *stream.Engine, topic string, d time.Duratio
 		t.Fatalf("streamtest: SlowNextSync needs a topic and d >= 0, not %q and %v", topic, d)
 	}
 	s := &delayedSync{topic: topic, delay: d}
-	return setFault(t, eng, &fault{sync: s.wait, ownSyncs: true, end: s.end, crash: s.endIfBegun})
+	f := &fault{name: fmt.Sprintf("SlowNextSync of topic %q", topic), sync: s.wait, ownSyncs: true, end: s.end, crash: s.endIfBegun}
+	s.fired = &f.fired
+	return setFault(t, eng, f)
 }
 
 // delayedSync is the state of one SlowNextSync.
 type delayedSync struct {
 	topic string
 	delay time.Duration
+	fired *atomic.Bool
 
 	mu        sync.Mutex
 	partition stream.TopicPartition // of the slow sync; zero until that has begun
@@ -120,6 +126,7 @@ func (s *delayedSync) wait(ctx context.Context, tp stream.TopicPartition) error 
 	s.mu.Lock()
 	if tp.Topic == s.topic && s.partition.Topic == "" {
 		s.partition, s.until = tp, time.Now().Add(s.delay)
+		s.fired.Store(true)
 	}
 	isHeld := tp == s.partition && !s.isOver
 	left, ended := time.Until(s.until), s.ending.Next()

@@ -307,7 +307,7 @@ func TestFlipBit(t *testing.T) {
 	}
 }
 
-// Faults outlast a crash, are lifted on the new engine, and do not fail the test if they are left.
+// Faults outlast a crash, are lifted on the new engine, and do not keep it from closing if they are left.
 func TestFaultsOutlastACrash(t *testing.T) {
 	inBothTimes(t, func(f *fixture) {
 		lift := streamtest.FillDisk(f, f.eng)
@@ -320,7 +320,11 @@ func TestFaultsOutlastACrash(t *testing.T) {
 		f.ok(f.send(p, "out", "a"))
 		streamtest.SlowRecord(f, f.eng, "out", 1, time.Hour)
 		p.Produce(context.Background(), &stream.Record{Topic: "out"}, nil)
+		brief, cancel := context.WithTimeout(f.ctx, 100*time.Millisecond)
+		defer cancel()
+		kit.Is(f, p.Flush(brief), context.DeadlineExceeded)
 		streamtest.FailMetadata(f, f.eng)
+		kit.Is(f, f.eng.Admin().CreateTopic(f.ctx, "new", stream.TopicConfig{}), stream.ErrMetaFailed)
 	})
 }
 

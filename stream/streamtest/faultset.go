@@ -2,6 +2,7 @@ package streamtest
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,12 @@ import (
 
 // fault is one fault that is set. All its functions are optional.
 type fault struct {
+	// name is the call that has set the fault. It is empty if the fault need not fire, or fires as soon as it is set.
+	name            string
+	fired, isLifted atomic.Bool
+	// firesAt reports whether a partition has entered a state because of the fault.
+	firesAt func(tp stream.TopicPartition, state stream.PartitionState) bool
+
 	// begin is called when the fault is set, and for each later engine. end is called when it is lifted.
 	begin func(in *instance) error
 	end   func(in *instance)
@@ -60,7 +67,19 @@ func setFault(t testing.TB, eng *stream.Engine, f *fault) (lift func()) {
 		}
 	}
 	fs.publish(append(slices.Clone(fs.all()), f))
-	return func() { fs.lift(f) }
+	if f.name != "" && in.machine != nil { // a crash of Torture may come before the fault
+		requireFiring(t, f.name, callLift, func() bool { return f.fired.Load() || f.isLifted.Load() })
+	}
+	return func() {
+		f.isLifted.Store(true)
+		fs.lift(f)
+	}
+}
+
+// named sets the name of a fault, and so requires it to fire.
+func (f *fault) named(format string, args ...any) *fault {
+	f.name = fmt.Sprintf(format, args...)
+	return f
 }
 
 // add sets a fault that has no begin function.
@@ -84,6 +103,7 @@ func (fs *faults) attach(in *instance) {
 	fs.in.Store(in)
 	in.faults, internals.Broker(in.eng).Injection.Faults = fs, fs
 	internals.Broker(in.eng).Injection.SetSyncFault(fs.beforeSync)
+	internals.Broker(in.eng).Injection.ObserveStates(fs.noteState)
 	list := fs.all()
 	for _, f := range list {
 		if f.begin != nil {
@@ -110,6 +130,7 @@ func (fs *faults) publish(list []*fault) {
 				continue
 			}
 			if err := f.rule(op); err != nil {
+				f.fired.Store(true)
 				if op.Kind == vfs.OpSync && topicOf(op) != "" {
 					in.syncFailed.Store(true)
 				}
@@ -118,6 +139,15 @@ func (fs *faults) publish(list []*fault) {
 		}
 		return nil
 	})
+}
+
+// noteState is the engine's broker.StateObserver.
+func (fs *faults) noteState(tp stream.TopicPartition, state stream.PartitionState) {
+	for _, f := range fs.all() {
+		if f.firesAt != nil && f.firesAt(tp, state) {
+			f.fired.Store(true)
+		}
+	}
 }
 
 // beforeSync is the engine's broker.SyncFault.

@@ -49,8 +49,8 @@ type Request struct {
 // Hook watches or disturbs requests, from the call that has returned it until Remove or the end of the test. It stays through Restart and
 // PowerCut. It is safe for concurrent use.
 //
-// Of the hooks that disturb, only the oldest that fits applies to a request. If the test fails, its output says how often each of
-// them has applied.
+// Of the hooks that disturb, only the oldest that fits applies to a request. One that has neither applied nor been removed by the
+// end of its test fails that test. If the test fails, its output says how often each of them has applied.
 type Hook struct {
 	set   *hooks
 	match Match
@@ -142,12 +142,15 @@ func (k *KafkaBroker) addHook(t testing.TB, m Match, h *Hook) *Hook {
 		h.Remove()
 		switch count := h.Count(); {
 		case !t.Failed():
-		case count == 0:
+		case count == 0 && h.disturb == nil:
 			t.Logf("streamtest: the hook for %s has never applied", h.subject())
-		case h.disturb != nil:
+		case count > 0 && h.disturb != nil:
 			t.Logf("streamtest: a hook has disturbed %d of the %s", count, h.subject())
 		}
 	})
+	if h.disturb != nil { // its cleanup runs before the one above
+		requireFiring(t, "the hook for "+h.subject(), "call its Remove", func() bool { return h.Count() > 0 || chans.IsClosed(h.removed) })
+	}
 	return h
 }
 

@@ -28,6 +28,9 @@
 // the engine has recovered, as far as other faults allow. You may call it more than once and from any goroutine, but not from a
 // function of Options.Events or from a logger. Faults that are left are lifted before the engine is closed at the end of the test.
 //
+// A fault that has neither fired nor been lifted by the end of its test fails that test, except under Torture. TakeOffline fires at once,
+// FlipBit when the engine finds the damage, and the others when they fail or delay something.
+//
 // Restart, PowerCut and LoseDisk crash an engine and return its successor. Torture crashes a whole program at random moments, and History
 // checks the calls on any client against the log.
 //

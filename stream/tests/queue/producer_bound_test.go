@@ -496,7 +496,7 @@ func TestBoundBehindDamage(t *testing.T) {
 		r := &queueRig{t: t, ctx: t.Context(), eng: streamtest.New(t)}
 		r.ok(r.admin().CreateTopic(r.ctx, "lines", stream.TopicConfig{MaxBacklogBytes: backlogBound}))
 		kit.Must(r.failing().ProduceSync(r.ctx, line(lines0, "damaged")))(t)
-		streamtest.FlipBit(t, r.eng, "lines", 0, 0)
+		defer streamtest.FlipBit(t, r.eng, "lines", 0, 0)()
 		kit.Advance(untilBoundsAreKnown)
 		r.takes(lines0, 3)
 	})
