@@ -75,12 +75,14 @@ func (a admin) createReplicated(ctx context.Context, name string, c stream.Topic
 
 	var refusal error
 	for _, next := range append(safer, t) {
-		if _, err = a.requestTopic(ctx, next, apply); !isRefusedSetting(err) && !isAny(err, kerr.InvalidReplicationFactor) {
+		_, err = a.requestTopic(ctx, next, apply)
+		if !isRefusedSetting(err) && !isAny(err, kerr.InvalidReplicationFactor) {
 			break
 		}
 		refusal = err
 	}
-	switch logger := a.client.options.Logger; {
+	logger := a.client.options.Logger
+	switch {
 	case err != nil:
 	case refusal != nil && len(brokers) >= safeReplicas:
 		logger.Warn("the cluster refuses 3 replicas with a min.insync.replicas of 2, so the topic can lose records with a broker",

@@ -16,7 +16,7 @@ const (
 	fileMode fs.FileMode = 0o640
 )
 
-// heritage is what the new files of an existing store take over from it, so that those who use the store can read them too. The zero
+// heritage is what the new files of an existing store take over from it, so that the readers of the store can read them too. The zero
 // value is that of a new store, and of a file outside a store.
 type heritage struct {
 	dir      string
