@@ -54,7 +54,7 @@ func (a *awaited) release(end int64) {
 }
 
 // HighWatermark is the offset of the first record whose producer still waits for a sync (see AppendOptions.Awaited), or the log end
-// offset. It never goes back, and is not below the durable end. The log does not store who has waited, so Open finds it at the log end.
+// offset. It never goes back, and is not below the durable end. The log does not store it, so after Open it is the log end.
 func (l *Log) HighWatermark() int64 {
 	// The order matters: a batch is added to awaited before it is published.
 	end := l.end.Load()

@@ -68,7 +68,7 @@ type Visibility int8
 
 const (
 	// HighWatermark shows a record whose producer waits for a sync (AcksSynced) once that sync has ended. It shows any other record as
-	// soon as those before it are visible. It does not wait for a remote copy. A read-only engine cannot know who waits, and shows
+	// soon as those before it are visible. It does not wait for a remote copy. A read-only engine cannot know the Acks, and shows
 	// every record that is written.
 	HighWatermark Visibility = iota
 	// Durable shows a record once it would survive a power cut, whatever its producer waits for.

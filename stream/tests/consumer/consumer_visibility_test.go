@@ -22,7 +22,7 @@ func sendValue(ctx context.Context, p stream.Producer, value string, acks stream
 	return err
 }
 
-// By default, only a record whose producer waits for a sync is held back, with those behind it. The named levels ignore who waits. (B5)
+// By default, only a record whose producer waits for a sync is held back, with those behind it. The other levels ignore the Acks. (B5)
 func TestVisibilityDuringASync(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 		reader := func(v stream.Visibility) stream.Consumer {
@@ -144,7 +144,7 @@ func TestVisibilityDoesNotWaitForTheRemoteCopy(t *testing.T) {
 	})
 }
 
-// A read-only engine cannot know who waits for a sync.
+// A read-only engine cannot know which producers wait for a sync.
 func TestReadOnlyEngineShowsARecordDuringItsSync(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{})

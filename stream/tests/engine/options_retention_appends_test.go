@@ -119,13 +119,16 @@ func TestRetentionOfJournalledRecordsAfterAPowerCut(t *testing.T) {
 // Compaction removes the only record whose timestamp tells when the segment was written. The others still stay for the retention.
 func TestRewriteKeepsTheTimeOfTheLastAppend(t *testing.T) {
 	onImportSite(t, stream.TopicConfig{Cleanup: stream.CleanupCompactDelete}, func(s *importSite) {
-		s.send(0, "replaced")
-		s.send(month, "old", "replaced")
+		longAgo := time.Now().Add(-month)
+		kit.Must(rig.NewProducer(s, s.eng, stream.ProducerConfig{}).ProduceAll(s.Context(), []stream.Record{
+			{Topic: "a", Key: []byte("k"), Value: []byte("replaced")},
+			{Topic: "a", Key: []byte("k"), Value: []byte("old"), Timestamp: longAgo},
+		}, nil))(s)
 		expiry := time.Now().Add(importRetention)
 		kit.Advance(time.Hour)
 		kit.Must(s.eng.Compact(s.Context(), "a"))(s)
 		s.moveTo(s.disk.Cut(vfs.Cut{}), "/data")
-		s.holdsAt(expiry.Add(-time.Minute), "old", "replaced")
+		s.holdsAt(expiry.Add(-time.Minute), "old")
 		s.holdsAt(expiry.Add(time.Minute))
 	})
 }
