@@ -85,7 +85,9 @@ func (c *consumer) commitResetPositions(ctx context.Context) {
 	c.resetUncommitted.Store(false)
 	if err := c.autoCommit(ctx); err != nil {
 		c.resetUncommitted.Store(c.forProcess) // the consumer of Process makes no other commit that would cover them
-		c.e.o.Logger.Warn("cannot commit reset offsets; will retry", "group", c.c.Group, "error", err)
+		if !loopEnds(ctx, err) {
+			c.e.o.Logger.Warn("cannot commit reset offsets; will retry", "group", c.c.Group, "error", err)
+		}
 	}
 }
 
@@ -214,6 +216,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	o = broker.Commit{Partition: pc.p, Offset: pc.position, LeaderEpoch: pc.epoch, Log: pc.handle}
 	if pc.processing >= 0 {
 		o.Offset = min(o.Offset, pc.processing)
+		pc.committed = unknownOffset // a transaction may have committed those records
 	}
 	if c.forProcess {
 		o.Offset, o.LeaderEpoch = min(o.Offset, pc.resetTo), -1

@@ -88,6 +88,41 @@ func TestCloseWarnsOfTheLastPoll(t *testing.T) {
 	}
 }
 
+// Close does not move an offset back behind a transaction that has committed the last poll (E4).
+func TestCloseKeepsTheOffsetOfATransaction(t *testing.T) {
+	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
+		ctx := t.Context()
+		create(t, c, "t", 1)
+		fill(t, c, tp("t", 0), 0, 4)
+		co, p := newConsumer(t, c, billing()), newProducer(t, c, stream.ProducerConfig{TransactionalID: "x"})
+		for range 2 {
+			last := gather(t, co, 2)[1]
+			tx := kit.Must(p.Begin(ctx))(t)
+			kit.Check(t, tx.SendOffsets(ctx, co.Group(), stream.Offsets{tp("t", 0): {Offset: last.Offset + 1}}))
+			kit.Check(t, tx.Commit(ctx))
+		}
+		kit.Check(t, co.Close(ctx))
+		kit.Eq(t, "committed", kit.Must(c.Admin().Groups(ctx, "g"))(t)[0].Offsets[tp("t", 0)].Offset, 4)
+	})
+}
+
+// A stop that comes while a new group stores its start is no reason for a warning.
+func TestStopAtTheStartLogsNothing(t *testing.T) {
+	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
+		create(t, c, "t", 1)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		config := billing()
+		config.Listener = onAssigned(stop)
+		co := newConsumer(t, c, config)
+		for _, err := range co.Records(ctx) {
+			kit.Is(t, err, context.Canceled)
+		}
+		kit.Check(t, co.Close(t.Context()))
+		kit.Eq(t, "warnings in "+o.String(), o.Count("level=WARN"), 0)
+	})
+}
+
 // A group starts at the oldest record and continues there if its record is gone. A consumer without a group starts at the end.
 func TestDefaultReset(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
