@@ -190,8 +190,9 @@ func (r *topicReader) spanOf(p *broker.Partition, committed int64) (span, error)
 	if err != nil {
 		return span{}, err
 	}
+	visibleEnd := l.HighWatermark()
 	start, end, _ := l.Bounds()
-	s := span{p.TopicPartition(), max(start, committed), end}
+	s := span{p.TopicPartition(), max(start, committed), visibleEnd}
 	if committed > 0 && committed < start {
 		r.out.Notef("%s: offsets %d to %d were removed before the group read them", s.tp, committed, start-1)
 	}
@@ -204,7 +205,7 @@ func (r *topicReader) spanOf(p *broker.Partition, committed int64) (span, error)
 		s.from, err = resolveOffset(p, stream.ToTime(time.UnixMilli(*r.req.Since)))
 	}
 	if r.req.Committed {
-		if s.to = min(end, l.LastStableOffset()); s.to < end {
+		if s.to = min(visibleEnd, l.LastStableOffset()); s.to < visibleEnd {
 			r.noteHeld(s.tp, s.to)
 		}
 	}

@@ -195,3 +195,33 @@ func startFollower(t *testing.T, e *stream.Engine, partition *int32) (wait func(
 		return strings.Join(partitions, " "), err
 	}
 }
+
+// Records that wait for their sync are left for Follow, and are not taken for those of an open transaction.
+func TestConsumeBehindASync(t *testing.T) {
+	for _, test := range []struct {
+		req  ConsumeRequest
+		want []int64
+	}{
+		{ConsumeRequest{Topic: "t", Committed: true}, []int64{0}},
+		{ConsumeRequest{Topic: "t", Follow: true, Idle: 5 * time.Second}, []int64{0, 1}},
+	} {
+		streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+			streamtest.Produce(t, e, "t", "synced")
+			streamtest.SlowNextSync(t, e, "t", time.Second)
+			p := kit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{}))(t)
+			p.Produce(t.Context(), &stream.Record{Topic: "t"}, nil)
+			synctest.Wait()
+
+			notes := new(noteList)
+			var offsets []int64
+			kit.Check(t, Consume.Run(t.Context(), &Target{client: e, observer: notes}, test.req, func(rs []Record) error {
+				for _, r := range rs {
+					offsets = append(offsets, r.Offset)
+				}
+				return nil
+			}))
+			kit.Eq(t, "offsets", offsets, test.want)
+			kit.Eq(t, "notes", len(*notes), 0)
+		})
+	}
+}
