@@ -14,8 +14,8 @@ import (
 )
 
 // SlowRecord delays the n-th record that producers send to a topic from now on, counted from 1. Its batch waits for d
-// in the producer's buffer, and that producer's later records for the partition wait behind it. If a record's context
-// or ProducerConfig.DeliveryTimeout ends meanwhile, it fails and is not written. lift ends the delay at once. A
+// in the producer's buffer, and that producer's later records for the partition wait behind it. If ProducerConfig.DeliveryTimeout,
+// or the context of a ProduceSync or ProduceAll, ends meanwhile, the record fails and is not written. lift ends the delay at once. A
 // record with AcksNone is acknowledged before the delay.
 func SlowRecord(t testing.TB, eng *stream.Engine, topic string, n int, d time.Duration) (lift func()) {
 	t.Helper()

@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// This file lets the services of Go start before Produce writes, since a consumer with the default Reset skips what it finds in a topic.
+// This file lets the services of Go start before Produce writes, since a consumer that starts at the end skips what it finds in a topic.
 //
 // The wait is in Produce and not in Go, so that a test can still set a fault or create a topic right after Go. Produce waits only while a
 // service is busy. A service that sleeps or blocks before it subscribes may be meant to miss the records.

@@ -19,8 +19,8 @@ import (
 // causes, and context.Canceled after stop or the end of t.Context.
 //
 // Go returns at once. The next Produce or ProduceRecords to each topic first lets fn run until it blocks or sleeps, for up to about a
-// second of real time. So a consumer with the default Reset gets those records. If a group joins later and the test fails, the output says
-// so.
+// second of real time. So a consumer that starts at the log end gets those records. If such a group joins later and the test fails, the
+// output says so.
 func Go(t testing.TB, fn func(ctx context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	test, done := t.Context(), make(chan struct{})
