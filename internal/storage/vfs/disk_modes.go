@@ -30,7 +30,8 @@ func (d *disk) inherit(dir string) {
 	top, dirErr := os.Stat(dir)
 	mark, markErr := os.Stat(filepath.Join(dir, DirMark))
 	if dirErr == nil && markErr == nil && runtime.GOOS != "windows" {
-		h.isPublic = top.Mode()&0o001 != 0 && mark.Mode()&0o004 != 0
+		// A sidecar may enter through the group of the top directory, and read the files as any other user.
+		h.isPublic = top.Mode()&0o011 != 0 && mark.Mode()&0o004 != 0
 		if os.Geteuid() == 0 {
 			h.uid, h.gid = int(ownerOf(mark)), int(groupOf(mark))
 		}

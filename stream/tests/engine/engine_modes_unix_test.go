@@ -99,8 +99,13 @@ func TestStoreThatOthersCanReadKeepsItsModes(t *testing.T) {
 	wantModesUnder(t, "data-backup", 0o750, 0o640)
 
 	kit.Check(t, errors.Join(eng.Close(), os.Chmod("data", 0o750)))
-	addTopic(t, openUntilCleanup(t, "data", stream.Options{}), "c")
-	wantModesUnder(t, "data/topics/c-0", 0o750, 0o640)
+	eng = openUntilCleanup(t, "data", stream.Options{})
+	addTopic(t, eng, "c")
+	wantModesUnder(t, "data/topics/c-0", 0o755, 0o644)
+
+	kit.Check(t, errors.Join(eng.Close(), os.Chmod("data", 0o700)))
+	addTopic(t, openUntilCleanup(t, "data", stream.Options{}), "d")
+	wantModesUnder(t, "data/topics/d-0", 0o750, 0o640)
 }
 
 // A remote copy in a directory, and a download from it, are the owner's alone. (H7)
