@@ -57,20 +57,26 @@ func (d supersededDir) vacate() error {
 	}
 	hasUnsent, unsentErr := d.has(dirUnsent)
 	hasTopics, topicsErr := d.has(datadir.Topics)
-	switch err := errors.Join(unsentErr, topicsErr); {
-	case err != nil:
+	hasQuarantine, quarantineErr := d.has(datadir.Quarantine)
+	if err := errors.Join(unsentErr, topicsErr, quarantineErr); err != nil {
 		return err
-	case hasUnsent:
-		for _, name := range replaceableParts {
-			if err := vfs.RemoveTree(d.FS, d.Join(name)); err != nil {
-				return err
-			}
-		}
-		return d.moveToEarlier(dirUnsent)
-	case hasTopics:
+	}
+	if hasTopics && !hasUnsent {
 		return d.moveToEarlier(datadir.Topics)
 	}
-	return nil
+
+	for _, name := range replaceableParts {
+		if err := vfs.RemoveTree(d.FS, d.Join(name)); err != nil {
+			return err
+		}
+	}
+	if !hasUnsent && !hasQuarantine { // there was no takeover, or the user has taken the logs away
+		return nil
+	}
+	if err := datadir.MkdirAll(d.FS, d.Join(dirUnsent)); err != nil {
+		return err
+	}
+	return d.moveToEarlier(dirUnsent)
 }
 
 // moveToEarlier moves a directory of logs, and the parts that are left beside it, to the first numbered directory without topics/.

@@ -283,3 +283,23 @@ func TestLaterTakeoversKeepUnsentRecords(t *testing.T) {
 		})
 	}
 }
+
+// A takeover works after the user has taken the logs of an earlier one out of superseded/, and has left the rest.
+func TestTakeoverAfterTheUserHasTakenTheLogs(t *testing.T) {
+	runWithStore(t, "whole", func(t *testing.T, store *memstore.Store) {
+		m := newMachine(t, store).open().write("shared")
+		leaveBehind := func(value string) {
+			m.close().use(nil).open().write(value).close().use(store)
+			newMachine(t, store).open().write("b").close()
+		}
+		leaveBehind("unsent-1")
+		m.open()
+		for _, logs := range []string{"topics", "unsent"} {
+			kit.Check(t, vfs.RemoveTree(m.disk, dataDir+"/superseded/"+logs))
+		}
+		leaveBehind("unsent-2")
+		kit.Eq(t, "records", m.open().read(events), "shared b b")
+		m.close()
+		kit.Eq(t, "what is set aside", m.superseded(), "shared b unsent-2")
+	})
+}
