@@ -41,7 +41,8 @@ type Client interface {
 // Sender sends records. Producer and Txn implement it.
 type Sender interface {
 	// Produce sends a record and calls callback, which may be nil, once with the outcome. It neither keeps nor changes r after it
-	// returns. Without a callback, a failure is returned by Producer.Flush or Close, or in a transaction by Commit.
+	// returns. Without a callback, a failure is returned by Producer.Flush or Close, or in a transaction by Commit. The first such
+	// failure since the last Flush is also logged.
 	//
 	// ctx limits only the call's own wait. If the call does not have to wait, it accepts the record even if ctx has ended, and the end
 	// of ctx never cancels a record that has been accepted.
@@ -53,7 +54,7 @@ type Sender interface {
 	//     for that queue, unless MaxBlock is shorter.
 	//   - It waits while the topic or its queue is full, until ctx ends; see ProducerConfig.FailWhenFull.
 	//   - The call that fills a batch may write the batch to the disk, and syncs first if the segment is full.
-	//   - On a cluster, a topic's first record waits for metadata.
+	//   - On a cluster, a topic's first record waits for metadata, for up to a second after ctx has ended.
 	//
 	// Callbacks run one at a time per producer, in offset order within a partition, on an unspecified goroutine. A callback that
 	// blocks delays the later callbacks, whose records keep their buffer memory meanwhile. In a callback, Flush and Txn.Commit

@@ -199,10 +199,7 @@ func (x *explainer) explain(tp TopicPartition, p *broker.Partition) (out []Expla
 		return out
 	}
 	if len(x.d.Members) == 0 {
-		text := "the group has no member; " + x.backlog(p, x.committedOrZero(p))
-		if held := x.blockingTxn(p, x.committedOrZero(p)); held != "" {
-			text += "; readers of committed records are held " + held
-		}
+		text := "the group has no member; " + x.committedBacklog(p)
 		if committed, ok := x.committed[tp]; ok {
 			start, _, _, _ := p.Bounds() // the backlog has named an error
 			removedEnd, _ := p.RemovedEnd(start, true)
@@ -273,7 +270,7 @@ func (x *explainer) explainMember(p *broker.Partition, m group.MemberDescription
 		return fmt.Sprintf("static member %s has closed and has not come back; %s",
 			id, x.backlog(p, x.committedOrZero(p)))
 	case !here:
-		return fmt.Sprintf("member %s at %s has it; %s", id, kafka.Printable(m.Host), x.backlog(p, x.committedOrZero(p)))
+		return fmt.Sprintf("member %s at %s has it; %s", id, kafka.Printable(m.Host), x.committedBacklog(p))
 	}
 	if _, has := v.partitions[p.TopicPartition()]; !has {
 		return fmt.Sprintf("member %s has been given it and has not polled since%s", id, x.lastPollText(v))
@@ -362,6 +359,16 @@ func (x *explainer) committedOrZero(p *broker.Partition) int64 {
 		return o
 	}
 	return 0
+}
+
+// committedBacklog describes the lag of a reader whose position and isolation level are unknown, and the transaction that it may wait for.
+func (x *explainer) committedBacklog(p *broker.Partition) string {
+	at := x.committedOrZero(p)
+	text := x.backlog(p, at)
+	if held := x.blockingTxn(p, at); held != "" {
+		text += "; readers of committed records are held " + held
+	}
+	return text
 }
 
 const caughtUp = "caught up"

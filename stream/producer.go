@@ -138,7 +138,7 @@ func (p *producer) Produce(ctx context.Context, r *Record, fn func(Receipt, erro
 	ctx = usercode.OrBackground(ctx)
 	if p.c.TransactionalID != "" {
 		if fn == nil && p.acks(r) != AcksNone { // the record is in no transaction that could report it
-			p.unreported.Add(errNeedsTxn)
+			p.unreported.Add(p.e.o.Logger, errNeedsTxn)
 		}
 		p.queueCallback(fn, Receipt{}, errNeedsTxn)
 		return

@@ -242,6 +242,6 @@ func (p *producer) queueCallback(fn func(Receipt, error), rec Receipt, err error
 // for no report.
 func (p *producer) keepUnreported(e *batchEntry, err error) {
 	if e.fn == nil && e.call == nil && e.acks != AcksNone && p.c.TransactionalID == "" {
-		p.unreported.Add(err)
+		p.unreported.Add(p.e.o.Logger, err)
 	}
 }

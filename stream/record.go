@@ -68,7 +68,7 @@ type Record struct {
 	// Sequence is the record's number in its source, for named producers; 0 means that it has none. The record is appended only
 	// if Sequence is above the last one written to the partition under the producer's name. Otherwise it is a duplicate, or it
 	// fails with ErrInvalidRecord if this producer has passed over that Sequence in the partition. A producer remembers the last 65536
-	// gaps in a topic's sequences, divided among the partitions, and at least 1024 in each. Producing only.
+	// gaps in a topic's sequences, divided among the partitions, and at least 128 in each. Producing only.
 	Sequence    int64
 	Offset      int64 // delivery only
 	LeaderEpoch int32 // delivery only: Kafka's leader epoch when the record was written

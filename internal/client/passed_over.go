@@ -21,7 +21,7 @@ type sequenceGap struct{ after, before int64 }
 // partitions, but at least gapsPerPartition. A gap takes 16 bytes.
 const (
 	gapsPerTopic     = 1 << 16
-	gapsPerPartition = 1 << 10
+	gapsPerPartition = 1 << 7
 )
 
 // Accept notes that a sequence above last follows it, in a topic with so many partitions.

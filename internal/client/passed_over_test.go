@@ -30,7 +30,7 @@ func TestPassedOverAsAModel(t *testing.T) {
 }
 
 func TestPassedOverKeepsTheLatestGaps(t *testing.T) {
-	for partitions, kept := range map[int]int64{1: 65536, 4: 16384, 1000: 1024} {
+	for partitions, kept := range map[int]int64{1: 65536, 4: 16384, 1000: 128} {
 		var p PassedOver
 		const last = 200_000
 		for sequence := int64(2); sequence <= last; sequence += 2 {

@@ -43,7 +43,7 @@ func (o *OldStarts) Check(logger *slog.Logger, group string, tp kafka.TopicParti
 	}
 	o.topics[tp.Topic] = true
 	logger.Warn("the group has no offset here, so it starts at the oldest record, which is over an hour old; "+
-		"ResetLatest would skip such records, and ResetEarliest reads them without this warning",
+		"ResetNearest would skip such records, and ResetEarliest reads them without this warning",
 		"group", kafka.Printable(group), "partition", tp, "age", now.Sub(timestamp).Round(time.Second))
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 )
 
@@ -17,12 +18,17 @@ type Unreported struct {
 	}
 }
 
-// Add notes the failure of one record.
-func (u *Unreported) Add(err error) {
+// Add notes the failure of one record. It logs the first since the last Take, because a server may not call Flush or Close for months.
+func (u *Unreported) Add(logger *slog.Logger, err error) {
 	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.mu.count++; u.mu.count == 1 {
+	u.mu.count++
+	isFirst := u.mu.count == 1
+	if isFirst {
 		u.mu.first = err
+	}
+	u.mu.Unlock()
+	if isFirst {
+		logger.Error("a record without a callback has failed; Flush or Close will say how many more have", "error", err)
 	}
 }
 

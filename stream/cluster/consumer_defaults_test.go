@@ -43,8 +43,6 @@ func TestLastPollIsNotCommitted(t *testing.T) {
 
 // Close warns only if records of the last Poll are left, and names them.
 func TestCloseWarnsOfTheLastPoll(t *testing.T) {
-	ended, end := context.WithCancel(context.Background())
-	end()
 	for name, test := range map[string]struct {
 		then      func(*testing.T, stream.Client, stream.Consumer, []stream.Record)
 		committed int64
@@ -63,7 +61,7 @@ func TestCloseWarnsOfTheLastPoll(t *testing.T) {
 			kit.Check(t, tx.Commit(t.Context()))
 		}, 10, ""},
 		"a poll whose context has ended": {func(t *testing.T, _ stream.Client, co stream.Consumer, _ []stream.Record) {
-			_, err := co.Poll(ended, 100)
+			_, err := co.Poll(endedContext(), 100)
 			kit.Is(t, err, context.Canceled)
 		}, 10, ""},
 		"a seek back": {func(t *testing.T, _ stream.Client, co stream.Consumer, _ []stream.Record) {
@@ -222,6 +220,19 @@ func TestDefaultIsolation(t *testing.T) {
 
 		kit.Check(t, open.Commit(ctx))
 		kit.Eq(t, "after the commit", values(gather(t, co, 1)), []string{"open"})
+	})
+}
+
+// A server names the transaction that a member in another process waits for.
+func TestServerExplainsAHeldMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := streamtest.Kafka(t)
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial})
+		create(t, c, "t", 1)
+		tx := begin(t, newProducer(t, c, stream.ProducerConfig{TransactionalID: "biller"}))
+		kit.Must(tx.ProduceSync(t.Context(), &stream.Record{Topic: "t"}))(t)
+		kit.Eq(t, "records", len(kit.Must(newConsumer(t, c, billing()).Poll(t.Context(), 1))(t)), 0)
+		kit.Contains(t, explanation(t, b.Engine, "g"), "has it", "open transaction biller")
 	})
 }
 

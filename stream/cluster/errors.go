@@ -17,8 +17,8 @@ import (
 var ErrAccessDenied = keeper.ErrAccessDenied
 
 // ErrForgottenTxn means that a transaction of the producer hangs in a partition, and Kafka no longer knows whether it was committed.
-// A transactional or named producer returns it when it writes to that partition, and so does Process. Its text says what an operator
-// must do.
+// A transactional or named producer returns it when it writes to that partition, and so does Process. The outbox and cron log it,
+// and keep trying. Its text says what an operator must do.
 var ErrForgottenTxn = kafka.ErrForgottenTxn
 
 var (

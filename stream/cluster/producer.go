@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
@@ -40,11 +41,13 @@ type producer struct {
 	topicChecks sync.Map    // leader → *topicCheck
 	callbacks   usercode.Queue
 	unreported  client.Unreported
-	compressors sync.Pool
-	ctx         context.Context // ends when Close gives up
-	cancel      context.CancelCauseFunc
-	warmUp      sync.WaitGroup
-	ended       chan struct{} // closed when Close has finished
+	// isLookupSlow says that the last wait for a topic has run out, so that an outage does not cost each record its lookupGrace.
+	isLookupSlow atomic.Bool
+	compressors  sync.Pool
+	ctx          context.Context // ends when Close gives up
+	cancel       context.CancelCauseFunc
+	warmUp       sync.WaitGroup
+	ended        chan struct{} // closed when Close has finished
 
 	partitionWarning client.PartitionWarning
 	bounds           bound.Caller
@@ -159,7 +162,7 @@ func (s sender) Produce(ctx context.Context, r *stream.Record, callback func(str
 // for no report.
 func (s sender) keepUnreported(e *entry, err error) {
 	if e.callback == nil && !e.awaited && !e.noAck && s.txn == nil {
-		s.producer.unreported.Add(err)
+		s.producer.unreported.Add(s.producer.client.options.Logger, err)
 	}
 }
 

@@ -44,12 +44,13 @@ type partitionProducer struct {
 // pendingRecord is a record on its way into a batch.
 type pendingRecord struct {
 	*stream.Record
-	tp      stream.TopicPartition // the partition is -1 until it is chosen
-	headers []stream.Header
-	size    int // in bytes, at most
-	limit   int // of its batch, in bytes
-	now     time.Time
-	missing map[string]error // topics that this call has failed to load; nil for a single record
+	tp        stream.TopicPartition // the partition is -1 until it is chosen
+	headers   []stream.Header
+	size      int // in bytes, at most
+	limit     int // of its batch, in bytes
+	now       time.Time
+	missing   map[string]error // topics that this call has failed to load; nil for a single record
+	isAwaited bool             // it is not of Produce, so the end of its context cancels it
 }
 
 var errNilRecord = fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
@@ -64,7 +65,7 @@ func (s sender) buffer(
 	}
 
 	// Interceptors, the partitioner and a request for metadata may be slow, so they come before the lock.
-	r := pendingRecord{now: time.Now(), missing: missing}
+	r := pendingRecord{now: time.Now(), missing: missing, isAwaited: e.awaited}
 	e.noAck = p.config.Acks == stream.AcksNone
 	err = errNilRecord
 	if record != nil {
@@ -256,10 +257,20 @@ func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTop
 		limit = min(limit, p.config.MaxBlock)
 	}
 
-	limited, cancel := context.WithTimeout(ctx, limit)
+	waiting := ctx
+	if !r.isAwaited && !p.isLookupSlow.Load() {
+		var stop func()
+		waiting, stop = outlasting(ctx, lookupGrace)
+		defer stop()
+	}
+	limited, cancel := context.WithTimeout(waiting, limit)
 	defer cancel()
 	t, err := p.client.loadTopic(limited, r.Topic)
-	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+	isLate := err != nil && limited.Err() != nil
+	p.isLookupSlow.Store(isLate)
+	if isLate && ctx.Err() != nil {
+		err = kafka.ContextError(ctx)
+	} else if isLate {
 		err = fmt.Errorf("%w: no metadata of topic %s within MaxBlock or DeliveryTimeout, %v",
 			kafka.ErrTimeout, kafka.Printable(r.Topic), limit)
 	}
@@ -267,6 +278,23 @@ func (p *producer) awaitTopic(ctx context.Context, r *pendingRecord) (*cachedTop
 		r.missing[r.Topic] = err
 	}
 	return t, err
+}
+
+// lookupGrace is how long Produce waits for a topic's metadata after its context has ended. Without it, a record with the context of
+// a finished HTTP request would be lost only because it is the topic's first.
+const lookupGrace = time.Second
+
+// outlasting returns a context that ends a while after ctx, or at stop.
+func outlasting(ctx context.Context, grace time.Duration) (_ context.Context, stop func()) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, func() {
+		chans.Sleep(longer, grace)
+		cancel()
+	})
+	return longer, func() {
+		detach()
+		cancel()
+	}
 }
 
 // awaitMemory waits until size bytes fit into the buffer, or it is empty. p.mu is held, and released meanwhile.

@@ -18,9 +18,9 @@ import (
 // SubscriberConfig configures a Subscriber. The zero value is valid: each subscription gets all new messages.
 type SubscriberConfig struct {
 	// Consumer configures each subscription's consumer. Set Group to share partitions and to resume after a restart, and Reset to choose
-	// where a new group starts: by default at the oldest message. Acknowledged messages are committed every CommitInterval, at a rebalance, and when the subscription ends. An
-	// InstanceID gets the topic as a suffix: "a" becomes "a-orders", and "a-orders-2" for a second subscription to that topic.
-	// MaxPollInterval does not limit handlers. Topics, Borrow, Reuse and ManualCommit must not be set.
+	// where a new group starts: by default at the oldest message. Acknowledged messages are committed every CommitInterval, at a
+	// rebalance, and when the subscription ends. An InstanceID gets the topic as a suffix: "a" becomes "a-orders", and "a-orders-2" for
+	// a second subscription to that topic. MaxPollInterval does not limit handlers. Topics, Borrow, Reuse and ManualCommit must not be set.
 	Consumer stream.ConsumerConfig
 	// Topic configures the topics that Subscribe has to create. The default is one partition.
 	Topic stream.TopicConfig

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -100,7 +101,7 @@ func (p *sender) Produce(ctx context.Context, r *stream.Record, callback func(st
 		if callback != nil {
 			callback(r, err)
 		} else if err != nil && isForFlush {
-			p.unreported.Add(err)
+			p.unreported.Add(slog.New(slog.DiscardHandler), err)
 		}
 	})
 	p.session.noteAlive(func(now tick) { s.returned = min(s.returned, now) })
