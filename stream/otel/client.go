@@ -41,7 +41,7 @@ type Client struct {
 	system       attribute.KeyValue
 	keys         bool
 	placeholders *placeholders // may be nil
-	unreported   unreported
+	unreported   *unreported
 }
 
 var _ stream.Client = (*Client)(nil)
@@ -61,6 +61,7 @@ func Wrap(c stream.Client, o *Options) *Client {
 	}
 	return &Client{
 		inner:        c,
+		unreported:   new(unreported),
 		tracer:       tracers.Tracer(scope, trace.WithSchemaURL(semconv.SchemaURL)),
 		meters:       newMeters(o.MeterProvider),
 		propagator:   propagator{configured: o.Propagator},

@@ -20,7 +20,7 @@ func (c *Client) NewProducer(ctx context.Context, config stream.ProducerConfig) 
 	if err != nil {
 		return nil, err
 	}
-	p := &producer{Producer: inner, operations: c.newProducerOperations(), acks: config.Acks, unreported: &c.unreported}
+	p := &producer{Producer: inner, operations: c.newProducerOperations(), acks: config.Acks, unreported: c.unreported}
 	if isState(config.TransactionalID) {
 		return c.newStateProducer(p, config.TransactionalID), nil
 	}

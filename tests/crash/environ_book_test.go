@@ -203,7 +203,7 @@ func readFrom(
 	if err != nil {
 		return nil, fmt.Errorf("end: %w", err)
 	}
-	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, MaxWait: -1})
+	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone, Visibility: stream.Published, MaxWait: -1})
 	if err != nil {
 		return nil, fmt.Errorf("consumer: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -41,7 +42,7 @@ func TestPowerCutTakesNoRecordThatWasRead(t *testing.T) {
 			disk := vfs.NewSim(r.Uint64())
 			eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
 			defer eng.Close()
-			eng.Broker().Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
+			internals.Broker(eng).Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
 				time.Sleep(5 * time.Millisecond)
 				return nil
 			})
