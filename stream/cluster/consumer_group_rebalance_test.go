@@ -183,7 +183,13 @@ func TestTopicCreatedAgain(t *testing.T) {
 		create(t, other, "t", 1)
 		plain, named := newProducer(t, c, stream.ProducerConfig{}), newProducer(t, c, stream.ProducerConfig{Name: "n"})
 		write := func(value string) {
-			kit.Must(plain.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(value)}))(t)
+			record := &stream.Record{Topic: "t", Value: []byte(value)}
+			_, err := plain.ProduceSync(ctx, record)
+			// If the new topic has another leader, the old one's refusal does not prove that nothing was written.
+			if errors.Is(err, stream.ErrOutcomeUnknown) && on(t, "kfake", "kafka") {
+				_, err = plain.ProduceSync(ctx, record)
+			}
+			kit.Check(t, err)
 			r := kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(value), Sequence: 1}))(t)
 			kit.Eq(t, "duplicate", r.Duplicate, false)
 		}

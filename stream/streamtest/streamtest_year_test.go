@@ -80,8 +80,8 @@ func TestAYearOfSchedules(t *testing.T) {
 	})
 }
 
-// The cleaner leaves out rounds while an engine is idle, and still acts on time: when a record expires, when one comes
-// that has expired already, and when a job is finished.
+// The cleaner leaves out rounds while an engine is idle, and still acts on time: when a record expires, also one with an old
+// timestamp, and when a job is finished.
 func TestCleanerOfAnIdleEngineIsOnTime(t *testing.T) {
 	kit.Slow(t)
 	withAndWithoutVirtualTime(t, func(t *testing.T, eng *stream.Engine, _ bool) {
@@ -97,7 +97,9 @@ func TestCleanerOfAnIdleEngineIsOnTime(t *testing.T) {
 
 		time.Sleep(day + 20*time.Minute)
 		streamtest.ProduceRecords(f, eng, "out", stream.Record{Value: []byte("old"), Timestamp: time.Now().Add(-9 * day)})
-		time.Sleep(6 * time.Minute)
+		time.Sleep(retention - time.Second)
+		f.holds("out", "old")
+		time.Sleep(time.Minute)
 		f.holds("out")
 
 		streamtest.ProduceRecords(f, eng, "in", jobRecord("", strings.Repeat("x", 500_000), dueIn(day+20*time.Minute)))

@@ -58,7 +58,7 @@ var probedCalls = map[string]probedCall{
 			p.Produce(limit(), orderRecord("out", n), func(_ stream.Receipt, err error) { outcome <- err })
 			return <-outcome
 		}
-	}, isStored, append(recordOutcomes, "timeout, unknown, kept")},
+	}, isStored, []string{"disk full, lost", "partition, unknown, lost", "partition, unknown, kept", "timeout, unknown, kept"}},
 
 	"Flush": {func(s shop, limit func() context.Context) func(int) error {
 		p := s.producer(stream.ProducerConfig{Linger: time.Second})
