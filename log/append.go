@@ -36,6 +36,8 @@ type AppendOptions struct {
 	LostFrom int64
 	// Keep is how many bytes of the file system the append leaves free. With 0 the log's Options decide.
 	Keep int64
+	// Now is the time of Options.Now, if the caller has just read it. With 0 the log reads the clock, which a small append notices.
+	Now int64
 }
 
 // AppendWith appends like Append, with options.
@@ -88,7 +90,7 @@ func (l *Log) write(p *producer, b batch.Batch, o AppendOptions) (Appended, erro
 	if err != nil {
 		return Appended{}, err
 	}
-	l.noteAppend(s, max(s.maxTime.Timestamp, b.MaxTimestamp()))
+	l.noteAppend(s, max(s.maxTime.Timestamp, b.MaxTimestamp()), o.Now)
 	l.o.Gate.pass()
 	base := l.end.Load()
 	b.SetOffset(base, l.o.Epoch)

@@ -73,12 +73,15 @@ func (l *Log) lastAppend(s *segment, now int64) int64 {
 }
 
 // noteAppend keeps the time of an append to the active segment s, unless its timestamps, the greatest of which is newest, tell that time.
-// It is called before the batch is published, so that each backup and remote copy that has the batch has the time. mu is held.
-func (l *Log) noteAppend(s *segment, newest int64) {
+// It is called before the batch is published, so that each backup and remote copy that has the batch has the time. See AppendOptions
+// for now. mu is held.
+func (l *Log) noteAppend(s *segment, newest, now int64) {
 	if l.o.AppendTimeStore == nil {
 		return
 	}
-	now := l.o.Now()
+	if now == 0 {
+		now = l.o.Now()
+	}
 	if s.written.Load() == 0 {
 		s.firstAppend = now
 	}
@@ -103,7 +106,7 @@ func (l *Log) storeAppendTime(s *segment) error {
 // Open calls it.
 func (l *Log) noteRecoveredAppends() {
 	if s := l.segments.Load().active; s != nil && l.o.Dirty && l.end.Load() > max(l.recoveryPoint.at, s.base) {
-		l.noteAppend(s, s.maxTime.Timestamp)
+		l.noteAppend(s, s.maxTime.Timestamp, 0)
 	}
 }
 

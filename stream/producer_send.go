@@ -125,7 +125,7 @@ func (p *producer) writeBatch(pp *partitionProducer, b *producerBatch) error {
 		return err
 	}
 	if b.b.Count() > 0 {
-		a, err := p.sealAndAppend(pp, &b.b, first, last, b.needsSync)
+		a, err := p.sealAndAppend(pp, &b.b, first, last, log.AppendOptions{Awaited: b.needsSync})
 		if err != nil {
 			return err
 		}
@@ -209,9 +209,9 @@ type appendResult struct {
 }
 
 // sealAndAppend seals, compresses and appends a batch, between beginAppend and endAppend. first and last are the lowest
-// and highest Record.Sequence in it, or 0. needsSync says that a record in it has AcksSynced.
+// and highest Record.Sequence in it, or 0.
 func (p *producer) sealAndAppend(
-	pp *partitionProducer, records *batch.Builder, first, last int64, needsSync bool,
+	pp *partitionProducer, records *batch.Builder, first, last int64, o log.AppendOptions,
 ) (appendResult, error) {
 	m := &pp.mu
 	count := int32(records.Count())
@@ -227,7 +227,7 @@ func (p *producer) sealAndAppend(
 			return appendResult{}, err
 		}
 	}
-	a, err := p.appendToLog(pp, b, last, log.AppendOptions{Awaited: needsSync})
+	a, err := p.appendToLog(pp, b, last, o)
 	if err != nil {
 		return appendResult{}, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
+	"github.com/runnelmq/runnel/log"
 )
 
 func (p *producer) ProduceSync(ctx context.Context, r *Record) (rec Receipt, err error) {
@@ -93,10 +94,9 @@ func (p *producer) appendDirect(
 	rec.LeaderEpoch = -1
 	rec.Offset = -1
 	rec.Acks = p.acks(r)
-	var ms int64
-	if r.Timestamp.IsZero() {
-		ms = p.e.b.NowMillis()
-	} else {
+	now := p.e.b.NowMillis()
+	ms := now
+	if !r.Timestamp.IsZero() {
 		ms = r.Timestamp.UnixMilli()
 	}
 	rec.Timestamp = time.UnixMilli(ms)
@@ -115,7 +115,7 @@ func (p *producer) appendDirect(
 	var records batch.Builder
 	records.Reset(pp.mu.buf)
 	records.Append(ms, r.Key, r.Value, headers)
-	a, err := p.sealAndAppend(pp, &records, r.Sequence, r.Sequence, rec.Acks == AcksSynced)
+	a, err := p.sealAndAppend(pp, &records, r.Sequence, r.Sequence, log.AppendOptions{Awaited: rec.Acks == AcksSynced, Now: now})
 	plain := records.Len()
 	pp.mu.buf = records.Buffer(maxDirectBuffer)
 	if err != nil {
