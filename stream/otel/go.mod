@@ -6,7 +6,7 @@ go 1.26.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20270104181423-52bbe0fe7b08
+	github.com/runnelmq/runnel v0.0.0-20270105143130-ec6da3ea309b
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
