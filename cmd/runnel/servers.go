@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -68,10 +69,11 @@ func takeNameWithServers(c *cobra.Command, args []string) error {
 // connectToServers returns a client for all queues that the servers have.
 func (a *app) connectToServers() (stream.Client, error) {
 	a.servers.options.ClientID = cmp.Or(a.servers.options.ClientID, "runnel-command")
-	a.servers.options.Logger = a.warnings()
 	if a.servers.needsNoQueues {
+		a.servers.options.Logger = a.warnings()
 		return a.servers.connect(a.ctx)
 	}
+	a.servers.options.Logger = slog.New(slog.DiscardHandler) // the command may become a keeper, and reports in its own words
 	a.servers.options.FullQueues = true
 	client, err := a.servers.connect(a.ctx)
 	if errors.Is(err, stream.ErrUnsupported) {

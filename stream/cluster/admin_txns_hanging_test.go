@@ -18,9 +18,9 @@ import (
 	"github.com/runnelmq/runnel/stream/cluster"
 )
 
-// leaveHanging opens a transaction in a partition of the real cluster that its coordinator knows nothing of, and returns the producer
+// leaveHanging opens a transaction in partitions of the real cluster that its coordinator knows nothing of, and returns the producer
 // id. Without a name, no coordinator knows that id. With one, the id has a transaction in the topic "other", so it does not expire.
-func leaveHanging(t *testing.T, c stream.Client, name string, at stream.TopicPartition) int64 {
+func leaveHanging(t *testing.T, c stream.Client, name string, tps ...stream.TopicPartition) int64 {
 	ctx := t.Context()
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.Produce), 11) // a later one would tell the coordinator
@@ -57,17 +57,19 @@ func leaveHanging(t *testing.T, c stream.Client, name string, at stream.TopicPar
 	builder.Reset(nil)
 	builder.Append(time.Now().UnixMilli(), []byte("hanging"), []byte("hanging"), nil)
 	records := builder.Seal(batch.Stamp{ProducerID: id.ProducerID, ProducerEpoch: id.Epoch, Attributes: batch.AttrTransactional})
-	req := &kmsg.ProduceRequest{TransactionID: new("any"), Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
-		Topic: at.Topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: at.Partition, Records: records}},
-	}}}
-	kit.Await(t, hang, "the leader takes the record", func() bool {
-		for broker := range kafka.Addrs {
-			if kit.Must(req.RequestWith(ctx, raw.Broker(broker)))(t).Topics[0].Partitions[0].ErrorCode == 0 {
-				return true
+	for _, at := range tps {
+		req := &kmsg.ProduceRequest{TransactionID: new("any"), Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
+			Topic: at.Topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: at.Partition, Records: records}},
+		}}}
+		kit.Await(t, hang, "the leader takes the record", func() bool {
+			for broker := range kafka.Addrs {
+				if kit.Must(req.RequestWith(ctx, raw.Broker(broker)))(t).Topics[0].Partitions[0].ErrorCode == 0 {
+					return true
+				}
 			}
-		}
-		return false
-	})
+			return false
+		})
+	}
 	return id.ProducerID
 }
 

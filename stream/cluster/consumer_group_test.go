@@ -76,6 +76,7 @@ func TestCommittedOffsetBeyondTheEnd(t *testing.T) {
 		cfg.ManualCommit = false
 		co := newConsumer(t, c, cfg)
 		gather(t, co, 2)
+		kit.Must(co.PollInto(t.Context(), nil))(t)
 		kit.Check(t, co.Close(t.Context()))
 		kit.Eq(t, "after Close", committed(), 2)
 	})

@@ -642,10 +642,12 @@ func TestHangingRecordsStayAborted(t *testing.T) {
 					create(t, c, topic, 1)
 				}
 				run(t, c, rand.Text(), func(id string, topics ...string) {
+					var tps []stream.TopicPartition
 					for _, topic := range topics {
 						kit.Must(c.Admin().EnsureTopic(t.Context(), topic, stream.TopicConfig{Cleanup: stream.CleanupCompact}))(t)
-						leaveHanging(t, c, id, tp(topic, 0))
+						tps = append(tps, tp(topic, 0))
 					}
+					leaveHanging(t, c, id, tps...) // in one epoch, since Kafka forgets the outcomes of earlier ones
 				})
 				kit.Eq(t, "output", fmt.Sprint(values(drain(t, c, stream.ReadCommitted, tp("a", 0), tp("b", 0)))), "[new new]")
 			})

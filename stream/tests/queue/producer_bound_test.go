@@ -502,8 +502,8 @@ func TestBoundBehindDamage(t *testing.T) {
 	})
 }
 
-// Of records that wait in one producer, those whose contexts end are not stored, and the others are. With FailWhenFull, the records
-// behind a refused one fail too.
+// Of the calls of Produce that wait for room, those whose contexts end store nothing. A server's client waits only after its call has
+// returned, and so stores all. With FailWhenFull, the records behind a refused one fail too.
 func TestRecordsBehindARefusal(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
 		r.takes(lines0, 4)
@@ -515,11 +515,17 @@ func TestRecordsBehindARefusal(t *testing.T) {
 		go p.Produce(r.ctx, line(lines0, "patient"), func(_ stream.Receipt, err error) { patient <- err })
 		kit.Advance(20 * time.Second)
 		r.commitAll("g", lines0)
-		r.asFull(<-impatient)
 		r.ok(<-patient)
-		kit.Eq(t, "stored", r.texts(lines0), []string{"patient"})
+		want := []string{"patient"}
+		if r.kind == backendtest.Engine {
+			r.asFull(<-impatient)
+		} else {
+			r.ok(<-impatient)
+			want = []string{"impatient", "patient"}
+		}
+		kit.Eq(t, "stored", slices.Sorted(slices.Values(r.texts(lines0))), want)
 
-		r.takes(lines0, 3)
+		r.takes(lines0, 4-len(want))
 		p = r.manual(stream.ProducerConfig{FailWhenFull: true, BatchSize: 1})
 		for range 20 {
 			p.Produce(r.ctx, line(lines0, "refused"), func(_ stream.Receipt, err error) { kit.Is(t, err, stream.ErrFull) })
