@@ -67,8 +67,6 @@ type engineIntake struct {
 	queue  *queue.Queue
 }
 
-func (in engineIntake) CheckDeadlines(context.Context) error { return nil }
-
 func (in engineIntake) Watch(id string) (func(context.Context, ledger.Place) (ledger.Place, error), func()) {
 	watch := in.queue.Intake.WatchID(id)
 	return watch.JobOf, watch.Close

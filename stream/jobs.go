@@ -163,7 +163,6 @@ type Job struct {
 	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
 	HasNotes bool
 	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
-	// JSON leaves it out if it is false, so that the workers of older versions can read a Job that a step has saved.
 	ResultForgotten bool `json:",omitzero"`
 }
 

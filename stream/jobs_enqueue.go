@@ -82,9 +82,6 @@ func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, erro
 		return Ticket{}, err
 	}
 	in, err := j.backend().OpenIntake(ctx, j.queue, r.Topic)
-	if err == nil && r.hasHeader(HeaderDeadline) {
-		err = in.CheckDeadlines(ctx)
-	}
 	switch {
 	case err != nil:
 		return Ticket{}, err

@@ -134,8 +134,7 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 // Other errors:
 //
 //   - ErrUnknownJob: the job is finished, or has been dead for KeepDead; or its topic was deleted. Enqueue a new job.
-//   - ErrUnsupported: the client is connected to a cluster without FullQueues, or the queue's keeper runs release 4 or earlier. Set
-//     FullQueues, or upgrade the keeper.
+//   - ErrUnsupported: the client is connected to a cluster without FullQueues. Set FullQueues.
 //   - ErrReadOnly: the engine is read-only. Open it for writing.
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 	return j.repair(ctx, &job, operator.Rewind, step)
@@ -149,7 +148,7 @@ func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 // Like Rewind, RetryStep selects a single job, so it runs that job even if a later job with the same id is dead too.
 //
 // Errors: ErrUnknownJob; ErrInvalidConfig if the job is not dead, has died of something else, or if RunNow would finish it as
-// replaced or as a duplicate; ErrUnsupported if the queue's keeper runs release 5 or earlier.
+// replaced or as a duplicate.
 func (j *Jobs) RetryStep(ctx context.Context, job Job) error {
 	return j.repair(ctx, &job, operator.RetryStep, "")
 }

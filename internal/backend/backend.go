@@ -116,9 +116,6 @@ func (c Change) Order() (_ rules.Order, cancels bool) {
 
 // Intake is what one call of stream.Jobs.Enqueue asks of its queue, before and after it produces the record.
 type Intake interface {
-	// CheckDeadlines returns kafka.ErrUnsupported if the queue would ignore the header NotAfter. Call it before producing a
-	// record with that header.
-	CheckDeadlines(ctx context.Context) error
 	// Watch starts watching an id, so that the caller can learn which job a record with that id stands for. Call it before
 	// producing the record, and call stop afterwards. jobOf returns the place of the job that blocks the id, or else the place of
 	// the record itself.

@@ -2,9 +2,10 @@ package backend
 
 import (
 	"context"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"log/slog"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Cluster is what the Admin of a cluster's client tells the tools, with or without a Backend. Its queues include share groups.
@@ -34,7 +35,7 @@ type Survey[QueueInfo any] struct {
 	IsShareGroup bool
 
 	Keeper Keeper
-	Pace   *Pace // nil if the keeper's release cannot tell
+	Pace   *Pace // nil for a share group, and after an error
 }
 
 // Keeper says which process runs a queue.

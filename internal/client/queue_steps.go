@@ -1,9 +1,7 @@
 package client
 
 import (
-	"errors"
 	"math"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -32,7 +30,7 @@ type Note struct {
 	IsUndo bool
 }
 
-// Memory is what a queue remembers of a job in work. A keeper of release 4 returns only the notes.
+// Memory is what a queue remembers of a job in work.
 type Memory struct {
 	Notes []SavedNote // of its handler, by name
 	Next  string      // if not "", there are more notes, starting at this name
@@ -65,8 +63,7 @@ func NonNil(value []byte) []byte {
 	return value
 }
 
-// KeepsPartition, as the Offset of a record for Finish or Save, says that the caller has chosen the record's Partition. Both
-// fields reach a keeper of any release, and release 4 ignores them.
+// KeepsPartition, as the Offset of a record for Finish or Save, says that the caller has chosen the record's Partition.
 const KeepsPartition = math.MinInt64
 
 // ErrMessageGone refuses a note whose message an operator or another goroutine has taken. It reuses an error that a keeper passes
@@ -81,9 +78,3 @@ type RunningStep struct {
 
 // MaxChildrenPerCall is the most children that a handler reads while it holds the queue's lock.
 const MaxChildrenPerCall = 256
-
-// ErrOlderKeeper says that a call has to wait until the process that runs the queue has been upgraded.
-var ErrOlderKeeper = errors.New("the process that runs the queue has an older Runnel")
-
-// UpgradeDelay is how long a job waits before it retries a call that the keeper of its queue does not support.
-const UpgradeDelay = 30 * time.Second

@@ -26,7 +26,7 @@ import (
 //
 //   - A program with an embedded engine, or the keeper, reports all metrics. On Kafka, the counters restart when another instance
 //     becomes the keeper.
-//   - A monitor reports the gauges. runnel_queue_oldest_ready_seconds needs a keeper newer than release 4.
+//   - A monitor reports the gauges.
 //   - Any other instance that has opened the queue with FullQueues reports the gauges, except runnel_queue_oldest_ready_seconds.
 //   - A monitor of a plain Kafka share group reports runnel_queue_ready_records, which then counts all unfinished jobs,
 //     runnel_queue_oldest_seconds and runnel_queue_clients.
@@ -55,8 +55,7 @@ const monitorTimeout = 5 * time.Second
 // Metrics measures the queues, and returns within 5 s. It sets only the fields At, Queues and Err. Families leaves out all that is
 // not known.
 //
-//   - A full queue has QueueStats, OldestReady, Paused and Clients, but no counters. A keeper of release 4 does not report
-//     OldestReady.
+//   - A full queue has QueueStats, OldestReady, Paused and Clients, but no counters.
 //   - A share group has only Clients, Oldest and Ready. Ready counts all its unfinished jobs.
 //
 // A queue that cannot be measured in time has no entry, and Err says why. Err is also set if a queue's figures are too low, because
@@ -90,12 +89,9 @@ func (m *Monitor) Metrics() stream.Metrics {
 
 func metricsOfSurvey(s *internals.Survey) (q stream.QueueMetrics, known []string) {
 	q = stream.QueueMetrics{QueueStats: s.Info.QueueStats, Paused: s.Info.Paused, Clients: len(s.Info.Clients)}
-	switch {
-	case s.IsShareGroup:
+	if s.IsShareGroup {
 		q.Clients = s.Info.Open
 		return q, knownOfBacklog
-	case s.Pace == nil:
-		return q, knownOfFullQueue
 	}
 	q.OldestReady = s.Pace.OldestReady
 	return q, slices.Concat(knownOfFullQueue, []string{"oldest_ready_seconds"})

@@ -105,8 +105,8 @@ func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey
 	return s, err
 }
 
-// keeperOf returns the keeper of a queue. It asks the queue's group and not the keeper itself, so it works with keepers of every
-// release.
+// keeperOf returns the keeper of a queue. It asks the queue's group and not the keeper itself, so it works with a keeper of any
+// version.
 func (a admin) keeperOf(ctx context.Context, queue string) backend.Keeper {
 	if a.client.elected == nil {
 		return backend.Keeper{State: backend.KeeperIsServer}

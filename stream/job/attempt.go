@@ -9,7 +9,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
-	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -122,14 +121,10 @@ func (a *attempt) errorOf(p *pause) error {
 }
 
 // fail ends the attempt with err, whatever the handler returns. Otherwise a handler could assume that a step that was not saved has not
-// happened. For a full disk or an older keeper, the job waits instead of failing.
+// happened. For a full disk, the job waits instead of failing.
 func (a *attempt) fail(err error) error {
 	if errors.Is(err, errNoRoom) {
 		return a.wait(pause{until: a.now().Add(noRoomDelay), length: noRoomDelay, keepsSlot: true, cause: err})
-	}
-
-	if errors.Is(err, client.ErrOlderKeeper) {
-		return a.wait(pause{until: a.now().Add(client.UpgradeDelay), length: client.UpgradeDelay, keepsSlot: true, cause: err})
 	}
 	err = rejectIfFinal(err)
 	a.mu.Lock()

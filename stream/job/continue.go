@@ -26,8 +26,7 @@ import (
 //     the round. A job that has finished shows its first arguments again.
 //   - The arguments have at most 1 MiB. A job can continue with up to 100 000 undos, or fewer if its own undos fill
 //     stream.MaxJobNoteBytes, at about 200 bytes each. Beyond these limits it is dead, and keeps its undos.
-//   - On a full disk Continue waits as Finish does. If the queue's keeper runs an older Runnel that lacks Continue, the job waits without
-//     using an attempt, and tries again every 30 s.
+//   - On a full disk Continue waits as Finish does.
 func (j *Job[A]) Continue(ctx context.Context, args A) error {
 	a := j.currentAttempt(ctx)
 	if err := a.decisionForEnd(ctx, "continue"); err != nil {

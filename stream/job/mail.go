@@ -52,7 +52,7 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 //
 // Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box. The error is stream.ErrRecordTooLarge if
 // start exceeds 1 MiB, stream.ErrInvalidRecord if it has no id or has stream.Replace, and stream.ErrInvalidConfig if its topic is not one
-// of the queue's. stream.ErrUnsupported means that the process that runs the queue has to be upgraded first.
+// of the queue's.
 func SendOrStart[T any](ctx context.Context, q *Queue, start stream.Record, box, key string, value T) error {
 	if q == nil {
 		return errNilQueue

@@ -46,8 +46,7 @@ func (p *past) read(d *stream.Delivery) (err error) {
 // takenSignal returns the value of a signal that an earlier attempt has got. A long loop replays thousands, so the first call reads all.
 func (p *past) takenSignal(name string) ([]byte, error) {
 	p.signalsOnce.Do(func() {
-		// An older keeper returns other notes instead. A signal that is missing for that reason, or after an error, is requested
-		// separately below.
+		// A signal that is missing after an error is requested separately below.
 		for next := stream.SignalPrefix; strings.HasPrefix(next, stream.SignalPrefix); {
 			more, _ := p.source.Recall(next)
 			p.signals = append(p.signals, more.Notes...)

@@ -150,7 +150,7 @@ func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsa
 		r.copy.now = local.WallClock
 	}
 	events, err := jobs.JobTimeline(ctx, q.config.Group, placeOf(&job), job.ID)
-	if err != nil && !errors.Is(err, stream.ErrUnsupported) {
+	if err != nil {
 		return nil, err
 	}
 	if err := r.copy.read(ctx, q.jobs, job); err != nil {

@@ -3,7 +3,6 @@ package job
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -64,11 +63,7 @@ func (c *undoCheck) run(ctx context.Context, yield func(Finding, error) bool) {
 			info, err = jobs.PeekQueue(ctx, q.config.Group)
 			c.workers = info.Kinds
 		}
-		switch {
-		case errors.Is(err, stream.ErrUnsupported):
-			q.logger.Warn("the process that runs the queue has an older Runnel, so a rehearsal cannot check the undos", "queue", q.config.Group)
-			return
-		case err != nil:
+		if err != nil {
 			yield(Finding{}, fmt.Errorf("the undos: %w", err))
 			return
 		}

@@ -21,10 +21,6 @@ import (
 var ErrShareGroup = fmt.Errorf("%w: Kafka knows only the backlog of a share group, so listing, changing or pausing its jobs "+
 	"needs a queue that its program has opened with cluster.Options.FullQueues", stream.ErrUnsupported)
 
-// errOlderKeeper is the error for a feature that release 4 lacks, when the queue's keeper is still of that release.
-var errOlderKeeper = fmt.Errorf("%w: the process that runs the queue is of an older release, which has no timelines, "+
-	"and can only run, cancel or signal a job", stream.ErrUnsupported)
-
 // jobsRequest is a request about the jobs of one queue.
 type jobsRequest interface{ queueName() Text }
 

@@ -2,9 +2,7 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"iter"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -54,7 +52,7 @@ func findJobs(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 	var failed failures
 	for _, pass := range passes {
 		for _, queue := range queues {
-			for job, err := range b.listByPrefix(ctx, queue, pass.filter) {
+			for job, err := range b.ListJobs(ctx, queue, pass.filter) {
 				if err != nil {
 					failed.add(fmt.Errorf("queue %s: %w", kafka.Printable(queue), err))
 				} else if pass.isNew(job.ID) {
@@ -67,27 +65,4 @@ func findJobs(ctx context.Context, b backendClient, req FindRequest, out Out[Fou
 		}
 	}
 	return failed.err()
-}
-
-// listByPrefix is like ListJobs. If the keeper is too old for JobFilter.IDPrefix, it fetches all jobs and filters them here.
-func (b backendClient) listByPrefix(ctx context.Context, queue string, f stream.JobFilter) iter.Seq2[stream.Job, error] {
-	return func(yield func(stream.Job, error) bool) {
-		isRefused := false
-		for job, err := range b.ListJobs(ctx, queue, f) {
-			if isRefused = f.IDPrefix != "" && errors.Is(err, stream.ErrUnsupported); isRefused {
-				break
-			}
-			if !yield(job, err) {
-				return
-			}
-		}
-		if !isRefused {
-			return
-		}
-		for job, err := range b.ListJobs(ctx, queue, stream.JobFilter{States: f.States}) {
-			if (err != nil || strings.HasPrefix(job.ID, f.IDPrefix)) && !yield(job, err) {
-				return
-			}
-		}
-	}
 }

@@ -60,7 +60,7 @@ func (req OneJob) find(ctx context.Context, b backendClient, queue *stream.Queue
 func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, error) {
 	job := stream.Job{Record: stream.Record{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset}, State: stream.JobFinished}
 	events, err := b.JobTimeline(ctx, string(req.Group), placeOf(&job), "")
-	if err != nil && !errors.Is(err, stream.ErrUnknownJob) && !errors.Is(err, stream.ErrUnsupported) {
+	if err != nil && !errors.Is(err, stream.ErrUnknownJob) {
 		return stream.Job{}, err
 	}
 	for _, e := range events {

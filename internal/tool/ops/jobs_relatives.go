@@ -134,7 +134,6 @@ type relatives struct {
 	known        map[ledger.Place]*tracedJob // nil: it could not be read
 	isFailing    map[ledger.Place]bool       // the children in which the summary has found a failure
 	isIncomplete bool                        // a limit or an error has kept a job from being read
-	hasNoEvents  bool                        // see errOlderKeeper
 }
 
 // trace reads one job with its timeline, and also returns a reader for the job's relatives.
@@ -159,11 +158,6 @@ func (r *relatives) read(ctx context.Context, req OneJob) (*tracedJob, error) {
 		job.events = append(job.events, eventOf(&entries[i]))
 	}
 	if errors.Is(err, stream.ErrUnknownJob) { // it has just ended, and the queue has no history
-		err = nil
-	}
-	if errors.Is(err, stream.ErrUnsupported) {
-		r.hasNoEvents = true
-		r.isIncomplete = true
 		err = nil
 	}
 	return job, err

@@ -126,8 +126,6 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 	switch {
 	case err != nil:
 		return Repaired{}, nil, err
-	case relatives.hasNoEvents && !req.suitsOlderKeeper():
-		return Repaired{}, nil, errOlderKeeper
 	case job.State == stream.JobFinished:
 		return Repaired{}, nil, refusal("the job is finished")
 	case req.State != 0 && req.State != job.State:
@@ -142,10 +140,6 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 	}
 	apply, err := prepare(r, ctx)
 	return r.result, apply, err
-}
-
-func (req RepairRequest) suitsOlderKeeper() bool {
-	return req.Action == ActionRun || req.Action == ActionRunTree || req.Action == ActionSignal || (req.Action == ActionCancel && !req.SkipsUndo)
 }
 
 func planRepairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[Repaired]) error {

@@ -2,12 +2,10 @@ package ops
 
 import (
 	"context"
-	"errors"
 
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/runnelmq/runnel/internal/backend"
-	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -48,8 +46,8 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		r.warnOfLaterJob(ctx)
 	}
 	hasDeadChild := r.job.last(jobtable.EventChild, jobtable.OutcomeDead) != nil
-	if (leavesChildren || (hasDeadChild && !isTree)) && !r.hasNoEvents {
-		r.describeLateUndos(ctx)
+	if (leavesChildren || (hasDeadChild && !isTree)) {
+		r.describeLateUndos()
 	}
 
 	switch {
@@ -65,12 +63,7 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 
 // describeLateUndos adds an effect on the undos of children that can still succeed, because they keep running or are dead and may come
 // back.
-func (r *repair) describeLateUndos(ctx context.Context) {
-	// A keeper that cannot list the undos is of release 5.
-	if _, err := r.PageUndos(ctx, string(r.queue), query.UndoCursor{}); errors.Is(err, stream.ErrUnsupported) && !r.req.SkipsUndo {
-		r.effectf("If a child succeeds afterwards, its undos do not run while the process that runs the queue is of an older release.")
-		return
-	}
+func (r *repair) describeLateUndos() {
 	r.result.HasUndos = true
 	if r.req.SkipsUndo {
 		r.effectf("The undos of a child that succeeds afterwards are dropped too.")
@@ -122,7 +115,7 @@ func (r *repair) undosOf(job *tracedJob) (names []Text) {
 // openChildren counts the open children of a job, including children that its timeline leaves out.
 func (r *repair) openChildren(ctx context.Context, job *tracedJob) int {
 	open := len(job.eventsOf(jobtable.EventChild, jobtable.OutcomeWaiting))
-	if job.leftOut(jobtable.EventChild) == 0 && !r.hasNoEvents {
+	if job.leftOut(jobtable.EventChild) == 0 {
 		return open
 	}
 	_, counted, err := r.CountChildren(ctx, string(r.queue), job.Ref().place())
@@ -169,10 +162,6 @@ func (r *repair) describeCancelledBelow(c cancelledBelow) {
 }
 
 func (r *repair) describeUndos(undos []Text) {
-	if r.hasNoEvents {
-		r.effectf("No undo runs, since the process that runs the queue is of an older release.")
-		return
-	}
 	r.result.HasUndos = len(undos) > 0 || r.isIncomplete
 	switch {
 	case len(undos) == 0 && !r.isIncomplete:

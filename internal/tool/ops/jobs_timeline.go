@@ -59,9 +59,6 @@ func showTimeline(ctx context.Context, b backendClient, req OneJob, out Out[Time
 	if err != nil {
 		return err
 	}
-	if r.hasNoEvents {
-		return errOlderKeeper
-	}
 	ctx, cancel := context.WithTimeout(ctx, relativesTime)
 	defer cancel()
 

@@ -2,7 +2,6 @@ package pages
 
 import (
 	"net/http"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
@@ -43,8 +42,7 @@ func (v *visit) showCluster(overview *overviewScreen) error {
 	}
 	h := &v.site.trends
 	s.Charts = []chart{newChart("Backlog of queues", "jobs", h.levels(func(s *sample) (int64, bool) { return s.queues.backlog, !s.isPartial }))}
-	hasOlderKeeper := func(q ops.QueueSummary) bool { return q.LacksAccepted && q.Keeper != nil }
-	if s.WithJobs > 0 && !slices.ContainsFunc(queues, hasOlderKeeper) {
+	if s.WithJobs > 0 {
 		s.Charts = append(s.Charts,
 			newChart("Finished in full queues", "jobs/s", h.rates(func(s *sample) (int64, bool) { return s.queues.accepted, !s.isPartial })))
 	}

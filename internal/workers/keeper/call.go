@@ -15,7 +15,7 @@ import (
 //	request: kind, the queue's name, arguments
 //	reply:   error, results
 //
-// The reply has results even with an error, unless the keeper does not know the kind of the call.
+// The reply has results even with an error, unless the keeper has refused the call without serving it.
 type call interface {
 	arguments(c *codec)
 	results(c *codec)
@@ -23,40 +23,20 @@ type call interface {
 	serve(ctx context.Context, in *incoming) error
 }
 
-// refinement is a call that extends an older call, and shares its results. If a keeper refuses the refinement, the client sends
-// the older call instead. The client does not remember the refusal, because on Kafka each call may reach a different keeper.
-type refinement interface {
-	call
-	older() call
-}
-
-// calls lists the type of each kind of call. A kind is sent as its index in this list, so new calls go at the end.
+// calls lists the type of each kind of call. A kind is sent as its index in this list.
 var calls = []reflect.Type{
-	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](), reflect.TypeFor[adoptCall](),
-	reflect.TypeFor[takeCall](), reflect.TypeFor[renewCall](), reflect.TypeFor[ackCall](),
-	reflect.TypeFor[finishCall](), reflect.TypeFor[saveCall](), reflect.TypeFor[savedCall](), reflect.TypeFor[childCall](),
+	reflect.TypeFor[openCall](), reflect.TypeFor[watchCall](), reflect.TypeFor[leaveCall](), reflect.TypeFor[adoptCall](), reflect.TypeFor[declareCall](),
+	reflect.TypeFor[takeCall](), reflect.TypeFor[holdCall](), reflect.TypeFor[renewCall](), reflect.TypeFor[ackCall](),
+	reflect.TypeFor[finishCall](), reflect.TypeFor[continueCall](), reflect.TypeFor[saveCall](), reflect.TypeFor[savedCall](),
+	reflect.TypeFor[recallCall](), reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](),
+	reflect.TypeFor[checkTopicCall](), reflect.TypeFor[roomCall](), reflect.TypeFor[jobOfCall](), reflect.TypeFor[ticketCall](),
+	reflect.TypeFor[readReplacementsCall](), reflect.TypeFor[announceCall](),
 	reflect.TypeFor[getCall](), reflect.TypeFor[waitCall](), reflect.TypeFor[listCall](), reflect.TypeFor[pageCall](),
-	reflect.TypeFor[countDeadCall](), reflect.TypeFor[changeCall](), reflect.TypeFor[pauseCall](),
-	reflect.TypeFor[signalCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[checkTopicCall](),
-	reflect.TypeFor[jobOfCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[describeCall](),
-	reflect.TypeFor[explainCall](), reflect.TypeFor[offsetsCall](),
-	// Release 4 has only those above.
-	reflect.TypeFor[detailedAckCall](), reflect.TypeFor[saveStepCall](), reflect.TypeFor[recallCall](),
-	reflect.TypeFor[waitForTicketCall](), reflect.TypeFor[ticketCall](), reflect.TypeFor[readReplacementsCall](),
-	reflect.TypeFor[announceCall](), reflect.TypeFor[takeWithMemoryCall](), reflect.TypeFor[saveWithCall](),
-	reflect.TypeFor[peekCall](), reflect.TypeFor[childrenCall](), reflect.TypeFor[beginStepCall](), reflect.TypeFor[sendCall](),
-	reflect.TypeFor[repairCall](), reflect.TypeFor[timelineCall](), reflect.TypeFor[noteCall](), reflect.TypeFor[wideChangeCall](),
-	reflect.TypeFor[prefixListCall](), reflect.TypeFor[checkDeadlinesCall](), reflect.TypeFor[paceCall](),
-	reflect.TypeFor[declareCall](), reflect.TypeFor[openWithKindsCall](), reflect.TypeFor[describeWithKindsCall](),
-	// Release 5 has only those above.
-	reflect.TypeFor[continueCall](),
-	reflect.TypeFor[undosCall](),
-	reflect.TypeFor[sendOrStartCall](),
-	// Release 6 has only those above.
-	reflect.TypeFor[timedCall](),
-	reflect.TypeFor[holdCall](),
-	// Release 7 has only those above.
-	reflect.TypeFor[roomCall](),
+	reflect.TypeFor[countDeadCall](), reflect.TypeFor[findOpenCall](), reflect.TypeFor[notesCall](), reflect.TypeFor[noteCall](),
+	reflect.TypeFor[timelineCall](), reflect.TypeFor[undosCall](),
+	reflect.TypeFor[changeCall](), reflect.TypeFor[pauseCall](), reflect.TypeFor[signalCall](), reflect.TypeFor[sendCall](),
+	reflect.TypeFor[repairCall](), reflect.TypeFor[offsetsCall](),
+	reflect.TypeFor[describeCall](), reflect.TypeFor[paceCall](), reflect.TypeFor[explainCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -82,7 +62,7 @@ func decodeRequest(message []byte) (queue string, request call, err error) {
 	var kind int
 	number(&c, &kind)
 	if kind < 0 || kind >= len(calls) {
-		return "", nil, fmt.Errorf("%w: this release does not know the call %d of a queue", kafka.ErrUnsupported, kind)
+		return "", nil, errMalformed
 	}
 	request = reflect.New(calls[kind]).Interface().(call)
 	c.text(&queue)
@@ -127,15 +107,15 @@ func QueueOf(request []byte) (queue string) {
 // MayWaitLong reports whether a request may wait for days, and so should give way when memory is scarce.
 func MayWaitLong(request []byte) bool {
 	kind, _ := binary.Varint(request)
-	return kind == int64(kindOf((*waitCall)(nil))) || kind == int64(kindOf((*waitForTicketCall)(nil)))
+	return kind == int64(kindOf((*waitCall)(nil)))
 }
 
 // OnlyReads reports whether a Client's request leaves the jobs as they are, so that a copy of the queue can answer it.
 func OnlyReads(request []byte) bool {
 	_, decoded, _ := decodeRequest(request)
 	switch decoded.(type) {
-	case *describeCall, *describeWithKindsCall, *paceCall, *explainCall, *getCall, *listCall, *prefixListCall, *pageCall,
-		*countDeadCall, *findOpenCall, *notesCall, *noteCall, *timelineCall, *undosCall, *timedCall:
+	case *describeCall, *paceCall, *explainCall, *getCall, *listCall, *pageCall, *countDeadCall, *findOpenCall, *notesCall, *noteCall,
+		*timelineCall, *undosCall:
 		return true
 	}
 	repair, isRepair := decoded.(*repairCall)

@@ -101,8 +101,7 @@ func (f *finishCall) serve(ctx context.Context, in *incoming) error {
 
 type saveCall struct {
 	lease   lease.ID
-	name    string
-	value   []byte
+	note    client.Note // without IsFirst, because a call may arrive twice
 	records []stream.Record
 	// changesNote says that the note had another value, or none, before the first copy of this call. If it has this value
 	// now, an earlier copy has produced the records.
@@ -112,20 +111,21 @@ type saveCall struct {
 
 func (s *saveCall) arguments(c *codec) {
 	c.leaseID(&s.lease)
-	c.text(&s.name)
-	c.bytes(&s.value)
+	c.text(&s.note.Name)
+	c.bytes(&s.note.Value)
+	number(c, &s.note.Position)
+	c.flag(&s.note.SettlesDoubt)
+	number(c, &s.note.Began)
+	c.flag(&s.note.IsInner)
+	c.text(&s.note.Box)
+	number(c, &s.note.Message)
+	c.flag(&s.note.IsUndo)
 	list(c, &s.records, (*codec).record)
 	c.flag(&s.changesNote)
 }
 
 func (s *saveCall) serve(ctx context.Context, in *incoming) error {
-	return s.serveAs(ctx, in, client.Note{})
-}
-
-// serveAs serves the call with the given note, after filling in the note's name and value.
-func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) error {
-	note.Name, note.Value = s.name, s.value
-	return in.exclusively(ctx, exclusiveKey{s.lease, s.name}, func(ctx context.Context) error {
+	return in.exclusively(ctx, exclusiveKey{s.lease, s.note.Name}, func(ctx context.Context) error {
 		d, err := in.delivery(s.lease)
 		if err != nil {
 			return err
@@ -134,15 +134,15 @@ func (s *saveCall) serveAs(ctx context.Context, in *incoming, note client.Note) 
 			if _, err := in.settle(ctx, s.lease); err != nil {
 				return err
 			}
-			if value, ok, err := d.Saved(s.name); err != nil || (ok && bytes.Equal(value, s.value)) {
+			if value, ok, err := d.Saved(s.note.Name); err != nil || (ok && bytes.Equal(value, s.note.Value)) {
 				return err
 			}
 		}
-		return internals.SaveNote(ctx, d, note, s.records)
+		return internals.SaveNote(ctx, d, s.note, s.records)
 	})
 }
 
-// noteArguments names a note or a child.
+// noteArguments names a note of the job that a lease holds.
 type noteArguments struct {
 	lease lease.ID
 	name  string
@@ -169,26 +169,6 @@ func (s *savedCall) serve(_ context.Context, in *incoming) error {
 	d, err := in.delivery(s.lease)
 	if err == nil {
 		s.value, s.ok, err = d.Saved(s.name)
-	}
-	return err
-}
-
-type childCall struct {
-	noteArguments
-
-	child stream.ChildJob
-	ok    bool
-}
-
-func (h *childCall) results(c *codec) {
-	c.child(&h.child)
-	c.flag(&h.ok)
-}
-
-func (h *childCall) serve(_ context.Context, in *incoming) error {
-	d, err := in.delivery(h.lease)
-	if err == nil {
-		h.child, h.ok, err = d.Child(h.name)
 	}
 	return err
 }

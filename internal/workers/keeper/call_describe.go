@@ -3,6 +3,8 @@ package keeper
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -10,7 +12,7 @@ import (
 
 // DescribeQueue describes one queue, as stream.Admin.Groups does.
 func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupInfo, error) {
-	var d describeWithKindsCall
+	var d describeCall
 	if err := c.read(ctx, queue, &d); err != nil {
 		return stream.GroupInfo{}, err
 	}
@@ -19,7 +21,7 @@ func (c *Client) DescribeQueue(ctx context.Context, queue string) (stream.GroupI
 
 // group converts the results to a GroupInfo.
 func (d *describeCall) group(queue string) stream.GroupInfo {
-	_ = applySettings(&d.info, d.settings) // those of a later release cannot be shown
+	applySettings(&d.info, d.settings)
 	d.info.Partitions = map[stream.TopicPartition]stream.QueueStats{}
 	g := stream.GroupInfo{
 		Group: queue, State: d.state, Queue: &d.info, Offsets: stream.Offsets{}, Lag: map[stream.TopicPartition]stream.Lag{},
@@ -39,6 +41,8 @@ func (c *Client) PeekQueue(ctx context.Context, queue string) (stream.QueueInfo,
 }
 
 type describeCall struct {
+	timed
+
 	state      string
 	info       stream.QueueInfo
 	settings   []setting
@@ -51,8 +55,6 @@ type describedPartition struct {
 	lag   stream.Lag
 	stats stream.QueueStats
 }
-
-func (d *describeCall) arguments(*codec) {}
 
 func (d *describeCall) results(c *codec) {
 	c.text(&d.state)
@@ -74,6 +76,20 @@ func (d *describeCall) results(c *codec) {
 		number(c, &p.lag.Time)
 		c.stats(&p.stats)
 	})
+	c.kindsByWorker(&d.info.Kinds)
+}
+
+func (c *codec) kindsByWorker(kinds *map[string][]string) {
+	workers := slices.Sorted(maps.Keys(*kinds))
+	list(c, &workers, (*codec).text)
+	if c.isReading && len(workers) > 0 {
+		*kinds = map[string][]string{}
+	}
+	for _, worker := range workers {
+		names := (*kinds)[worker]
+		list(c, &names, (*codec).text)
+		(*kinds)[worker] = names
+	}
 }
 
 func (d *describeCall) serve(ctx context.Context, in *incoming) error {
@@ -106,10 +122,10 @@ func (c *Client) ExplainQueue(ctx context.Context, queue string) ([]stream.Expla
 }
 
 type explainCall struct {
+	timed
+
 	explanations []stream.Explanation
 }
-
-func (e *explainCall) arguments(*codec) {}
 
 func (e *explainCall) results(c *codec) {
 	list(c, &e.explanations, func(c *codec, x *stream.Explanation) {

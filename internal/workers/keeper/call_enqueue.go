@@ -2,13 +2,10 @@ package keeper
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
@@ -21,7 +18,7 @@ type intake struct {
 
 // OpenIntake implements backend.Backend.
 func (c *Client) OpenIntake(ctx context.Context, queue, topic string) (backend.Intake, error) {
-	err := c.checkCached(ctx, queue, topic, &checkTopicCall{topic: topic})
+	err := c.checkTopic(ctx, queue, topic)
 	if err == nil {
 		c.gateFor(queue, topic).noteEnqueue()
 	}
@@ -35,9 +32,9 @@ const (
 	recheckTime = 250 * time.Millisecond
 )
 
-// checkCached sends the call check and returns its error, unless a check of the same subject has succeeded within checkAge.
-func (c *Client) checkCached(ctx context.Context, queue, subject string, check call) error {
-	key := [2]string{queue, subject}
+// checkTopic returns an error unless the queue works on the topic. It asks the keeper, unless that has confirmed it within checkAge.
+func (c *Client) checkTopic(ctx context.Context, queue, topic string) error {
+	key := [2]string{queue, topic}
 	at, wasChecked := c.checked.Load(key)
 	if wasChecked && time.Since(at.(time.Time)) < checkAge {
 		return nil
@@ -48,28 +45,13 @@ func (c *Client) checkCached(ctx context.Context, queue, subject string, check c
 		ctx, cancel = context.WithTimeout(ctx, recheckTime)
 		defer cancel()
 	}
-	if err := c.read(ctx, queue, check); err != nil && (!wasChecked || ctx.Err() == nil) {
+	if err := c.read(ctx, queue, &checkTopicCall{topic: topic}); err != nil && (!wasChecked || ctx.Err() == nil) {
 		c.checked.Delete(key)
 		return err
 	}
 	c.checked.Store(key, time.Now())
 	return nil
 }
-
-func (in intake) CheckDeadlines(ctx context.Context) error {
-	const noTopic = "the deadlines"
-	if err := in.client.checkCached(ctx, in.queue, noTopic, &checkDeadlinesCall{}); err != nil {
-		return fmt.Errorf("cannot give a job a deadline: %w", err)
-	}
-	return nil
-}
-
-// checkDeadlinesCall does nothing. A keeper of release 4 refuses it.
-type checkDeadlinesCall struct{ noResults }
-
-func (*checkDeadlinesCall) arguments(*codec) {}
-
-func (*checkDeadlinesCall) serve(context.Context, *incoming) error { return nil }
 
 type checkTopicCall struct {
 	topic string
@@ -128,18 +110,12 @@ func (in intake) TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, er
 type ticketCall struct {
 	at ledger.Place
 
-	ticket wait.Ticket // without its id and its place
+	ticket wait.Ticket
 }
 
 func (t *ticketCall) arguments(c *codec) { c.place(&t.at) }
 
-func (t *ticketCall) results(c *codec) {
-	checksum := int64(t.ticket.Checksum)
-	c.text(&t.ticket.Kind)
-	number(c, &t.ticket.Timestamp)
-	number(c, &checksum)
-	t.ticket.Checksum = uint32(checksum)
-}
+func (t *ticketCall) results(c *codec) { c.ticket(&t.ticket) }
 
 func (t *ticketCall) serve(ctx context.Context, in *incoming) error {
 	q, err := in.queue()
@@ -169,16 +145,15 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 	return q.Intake.ReadReplacements(ctx)
 }
 
-// Announce implements backend.Intake. It ignores the refusal of a keeper of release 4, which eventually finds the record by itself.
+// Announce implements backend.Intake.
 func (in intake) Announce(ctx context.Context, id string, record ledger.Place) {
 	c := in.client
 	request := announceCall{id: id, record: record}
-	switch err := c.write(ctx, in.queue, &request, c.isBrief); {
-	case err == nil:
-		c.onePartition.Store(in.queue, request.hasOnePartition)
-	case !errors.Is(err, kafka.ErrUnsupported):
+	if err := c.write(ctx, in.queue, &request, c.isBrief); err != nil {
 		c.logger.Warn(client.WarnUnannounced, "queue", in.queue, "id", id, "error", err)
+		return
 	}
+	c.onePartition.Store(in.queue, request.hasOnePartition)
 }
 
 type announceCall struct {

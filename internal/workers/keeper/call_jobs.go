@@ -19,17 +19,6 @@ import (
 
 // The calls in this file are methods of backend.Backend. The Admin of a cluster embeds the Client, and adds the few that it lacks.
 
-// jobArguments names a job by its id, its place, or both.
-type jobArguments struct {
-	id string
-	at *ledger.Place
-}
-
-func (j *jobArguments) arguments(c *codec) {
-	c.text(&j.id)
-	optional(c, &j.at, (*codec).place)
-}
-
 // GetJob asks the keeper for the job with an id.
 func (c *Client) GetJob(ctx context.Context, queue, id string) (stream.Job, error) {
 	get := getCall{id: id}
@@ -70,6 +59,7 @@ func (c *Client) PageJobs(
 }
 
 type pageCall struct {
+	timed
 	state stream.JobState
 	from  string
 	limit int
@@ -79,6 +69,7 @@ type pageCall struct {
 }
 
 func (p *pageCall) arguments(c *codec) {
+	p.timed.arguments(c)
 	number(c, &p.state)
 	c.text(&p.from)
 	number(c, &p.limit)
@@ -102,12 +93,16 @@ func (c *Client) CountDeadJobs(ctx context.Context, queue string, limit int) ([]
 }
 
 type countDeadCall struct {
+	timed
 	limit int
 
 	counts []stream.DeadCount
 }
 
-func (d *countDeadCall) arguments(c *codec) { number(c, &d.limit) }
+func (d *countDeadCall) arguments(c *codec) {
+	d.timed.arguments(c)
+	number(c, &d.limit)
+}
 
 func (d *countDeadCall) results(c *codec) {
 	list(c, &d.counts, func(c *codec, count *stream.DeadCount) {
@@ -125,13 +120,9 @@ func (d *countDeadCall) serve(ctx context.Context, in *incoming) (err error) {
 func (c *Client) ChangeJobs(
 	ctx context.Context, queue string, change backend.Change, f stream.JobFilter, at time.Time,
 ) (int, error) {
-	wide := wideChangeCall{changeCall{change: change, filter: f, at: at}}
-	request := call(&wide)
-	if change <= backend.Reschedule && f.IDPrefix == "" {
-		request = &wide.changeCall
-	}
-	err := c.write(ctx, queue, request, func(s stall) bool { return wide.changed == 0 && c.unlessSent(s) })
-	return wide.changed, err
+	request := changeCall{change: change, filter: f, at: at}
+	err := c.write(ctx, queue, &request, func(s stall) bool { return request.changed == 0 && c.unlessSent(s) })
+	return request.changed, err
 }
 
 type changeCall struct {
@@ -156,15 +147,6 @@ func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
 	}
 	h.changed, err = in.backend.ChangeJobs(ctx, in.queueName, h.change, h.filter, h.at)
 	return err
-}
-
-// wideChangeCall is a changeCall with a change or a filter that a keeper of release 4 lacks. It is not a refinement, because
-// falling back to the older call would change other jobs.
-type wideChangeCall struct{ changeCall }
-
-func (h *wideChangeCall) arguments(c *codec) {
-	h.changeCall.arguments(c)
-	c.text(&h.filter.IDPrefix)
 }
 
 // PauseJobs keeps the queue from starting jobs, or lets it start them again.
@@ -207,7 +189,7 @@ func (s *signalCall) serve(ctx context.Context, in *incoming) error {
 
 // JobNotes returns the notes of the job with an id or, if at is set, of the job at that place.
 func (c *Client) JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error) {
-	request := notesCall{jobArguments: jobArguments{id, at}}
+	request := notesCall{id: id, at: at}
 	if err := c.read(ctx, queue, &request); err != nil {
 		return nil, err
 	}
@@ -237,9 +219,15 @@ func (c *Client) ListNotes(
 }
 
 type notesCall struct {
-	jobArguments
+	id string
+	at *ledger.Place
 
 	notes []stream.Header
+}
+
+func (n *notesCall) arguments(c *codec) {
+	c.text(&n.id)
+	optional(c, &n.at, (*codec).place)
 }
 
 func (n *notesCall) results(c *codec) { list(c, &n.notes, (*codec).header) }

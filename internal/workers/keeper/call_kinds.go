@@ -2,12 +2,8 @@ package keeper
 
 import (
 	"context"
-	"errors"
-	"maps"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 )
@@ -51,8 +47,7 @@ func (w *Worker) declare(list []kinds.Kind) {
 	chans.Signal(w.declareNow)
 }
 
-// sendKinds sends the worker's kinds to its session, unless the keeper has confirmed them already. A keeper of release 4 refuses
-// the call, which is not an error: it gives all jobs to all workers.
+// sendKinds sends the worker's kinds to its session, unless the keeper has confirmed them already.
 func (w *Worker) sendKinds(ctx context.Context) error {
 	w.mu.Lock()
 	request := declareCall{worker: w.id, declared: w.mu.declared}
@@ -61,7 +56,7 @@ func (w *Worker) sendKinds(ctx context.Context) error {
 	if isKnown {
 		return nil
 	}
-	if err := w.tryInSession(ctx, &request); err != nil && !errors.Is(err, kafka.ErrUnsupported) {
+	if err := w.tryInSession(ctx, &request); err != nil {
 		return err
 	}
 	w.mu.Lock()
@@ -88,47 +83,4 @@ func (d *declareCall) serve(_ context.Context, in *incoming) error {
 		session.declare(d.declared)
 	}
 	return err
-}
-
-// rejoinCall returns the call that opens the worker's session again.
-func (w *Worker) rejoinCall() call {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return &openWithKindsCall{*w.openCall(true), w.mu.declared}
-}
-
-// openWithKindsCall opens a session and declares its kinds in one call, so that no take finds the session without its kinds.
-type openWithKindsCall struct {
-	openCall
-	declared declaration
-}
-
-func (o *openWithKindsCall) older() call { return &o.openCall }
-
-func (o *openWithKindsCall) arguments(c *codec) {
-	o.openCall.arguments(c)
-	c.declaration(&o.declared)
-}
-
-func (o *openWithKindsCall) serve(ctx context.Context, in *incoming) error {
-	return o.open(ctx, in, o.declared)
-}
-
-// describeWithKindsCall adds stream.QueueInfo.Kinds.
-type describeWithKindsCall struct{ describeCall }
-
-func (d *describeWithKindsCall) older() call { return &d.describeCall }
-
-func (d *describeWithKindsCall) results(c *codec) {
-	d.describeCall.results(c)
-	workers := slices.Sorted(maps.Keys(d.info.Kinds))
-	list(c, &workers, (*codec).text)
-	if c.isReading && len(workers) > 0 {
-		d.info.Kinds = map[string][]string{}
-	}
-	for _, worker := range workers {
-		names := d.info.Kinds[worker]
-		list(c, &names, (*codec).text)
-		d.info.Kinds[worker] = names
-	}
 }

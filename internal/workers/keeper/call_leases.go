@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/member"
@@ -35,8 +36,8 @@ type takeCall struct {
 	now   int64         // the keeper's wall clock in ms
 	// isProvisional says that a standby may not know of the leases until they are renewed.
 	isProvisional bool
-	// waited is the time from the call's arrival to now. Only takeWithMemoryCall sends it.
-	waited *time.Duration
+	// waited is the time from the call's arrival to now.
+	waited time.Duration
 }
 
 type takenJob struct {
@@ -45,7 +46,12 @@ type takenJob struct {
 	attempt    int
 	hasSnoozed bool
 	isTrial    bool           // see lease.Lease.IsTrial
-	memory     *client.Memory // see takeWithMemoryCall
+	memory     *client.Memory // what a handler of package job would ask for first; nil: it has to ask
+}
+
+// hasKind reports whether the job may be one of package job.
+func (j *takenJob) hasKind() bool {
+	return slices.ContainsFunc(j.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
 }
 
 func (t *takeCall) arguments(c *codec) {
@@ -63,26 +69,23 @@ func (t *takeCall) results(c *codec) {
 		number(c, &j.attempt)
 		c.flag(&j.hasSnoozed)
 		c.flag(&j.isTrial)
+		optional(c, &j.memory, (*codec).memory)
 	})
 	c.require(len(t.jobs) <= t.maxJobs)
 	number(c, &t.grant)
 	number(c, &t.now)
 	c.flag(&t.isProvisional)
+	number(c, &t.waited)
 }
 
 func takeKey(number int64) exclusiveKey { return exclusiveKey{lease: lease.ID{Number: number}} }
 
 func (t *takeCall) serve(ctx context.Context, in *incoming) error {
-	_, err := t.take(ctx, in)
-	return err
-}
-
-// take acquires jobs and sets the call's results. It returns the lease of each job.
-func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Lease, _ error) {
 	session, err := in.session(t.worker)
 	if err != nil {
-		return nil, err
+		return err
 	}
+	var leases []*lease.Lease
 	err = in.exclusively(ctx, takeKey(t.number), func(ctx context.Context) (err error) {
 		order := member.Order{
 			MaxJobs: client.PollLimit(t.maxJobs), MaxBytes: maxReplyBytes, Wait: in.slowed(takeTime), IsStanding: !t.needsWholeLease,
@@ -91,13 +94,13 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 		return err
 	})
 	if err != nil || len(leases) == 0 {
-		return nil, err
+		return err
 	}
 	if t.grant, err = t.grantFor(ctx, in, leases[0].FirstDeadline); err != nil {
-		return nil, err // the worker gives the number back
+		return err // the worker gives the number back
 	}
 
-	t.waited = new(time.Since(in.arrived))
+	t.waited = time.Since(in.arrived)
 	t.now = in.broker.NowMillis()
 	t.jobs = make([]takenJob, len(leases))
 	for i, l := range leases {
@@ -110,7 +113,27 @@ func (t *takeCall) take(ctx context.Context, in *incoming) (leases []*lease.Leas
 			Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: value, Headers: headers,
 		}
 	}
-	return leases, nil
+	if !t.needsWholeLease {
+		t.addMemories(leases)
+	}
+	return nil
+}
+
+// addMemories gives the jobs of package job their memories, until those have maxReplyBytes.
+func (t *takeCall) addMemories(leases []*lease.Lease) {
+	size := 0
+	for i, l := range leases {
+		job := &t.jobs[i]
+		if !job.hasKind() || size >= maxReplyBytes {
+			continue
+		}
+		if memory, err := l.RecallAtStart(); err == nil { // or else the handler asks, and gets the error
+			job.memory = &memory
+			for _, n := range memory.Notes {
+				size += len(n.Name) + len(n.Value)
+			}
+		}
+	}
 }
 
 // grantFor returns the lease time that the worker may rely on. A standby knows only of the attempts that have reached the object
@@ -200,6 +223,9 @@ func (a *ackCall) arguments(c *codec) {
 		c.require(lease.Accept <= r.Type && r.Type <= lease.Suspend && r.Delay >= 0)
 		c.text(&r.Reason)
 		c.time(&r.Until)
+		c.flag(&r.Extends)
+		c.flag(&r.IsOrderly)
+		c.flag(&r.IsAbortion)
 	})
 	list(c, &a.unanswered, number)
 	number(c, &a.wait)
@@ -234,28 +260,6 @@ func (a *ackCall) serve(ctx context.Context, in *incoming) error {
 		err = in.broker.Remote.Await(ctx)
 	}
 	return errors.Join(copyErr, err)
-}
-
-// detailedAckCall is an ackCall that also carries the remaining fields of each report's lease.Ack.
-type detailedAckCall struct{ ackCall }
-
-func (a *detailedAckCall) older() call { return &a.ackCall }
-
-func (a *detailedAckCall) arguments(c *codec) {
-	a.ackCall.arguments(c)
-	for i := range a.reports {
-		c.flag(&a.reports[i].Extends)
-		c.flag(&a.reports[i].IsOrderly)
-		c.flag(&a.reports[i].IsAbortion)
-	}
-}
-
-// simplest returns the plain ackCall, which every keeper knows, unless a report needs the additional fields.
-func (a *detailedAckCall) simplest() call {
-	if slices.ContainsFunc(a.reports, func(r lease.Report) bool { return r.Extends || r.IsOrderly || r.IsAbortion }) {
-		return a
-	}
-	return a.older()
 }
 
 func (a *ackCall) returnUnanswered(in *incoming, q *queue.Queue) error {

@@ -51,7 +51,7 @@ func (c *Client) list(ctx context.Context, queue string, request listCall, yield
 		_ = c.try(ctx, queue, &listCall{cursor: request.cursor, serial: closesCursor})
 	}()
 	for ; !request.page.isLast; request.serial++ {
-		if err := c.read(ctx, queue, request.withPrefix()); err != nil {
+		if err := c.read(ctx, queue, &request); err != nil {
 			yield(listItem{err: err})
 			return
 		}
@@ -74,28 +74,6 @@ type listCall struct {
 	parent *ledger.Place
 
 	page page
-}
-
-// prefixListCall is a listCall that also carries the filter's IDPrefix.
-type prefixListCall listCall
-
-// withPrefix returns l as a prefixListCall if the filter has an IDPrefix, and otherwise l itself.
-func (l *listCall) withPrefix() call {
-	if l.filter.IDPrefix == "" {
-		return l
-	}
-	return (*prefixListCall)(l)
-}
-
-func (l *prefixListCall) arguments(c *codec) {
-	(*listCall)(l).arguments(c)
-	c.text(&l.filter.IDPrefix)
-}
-
-func (l *prefixListCall) results(c *codec) { (*listCall)(l).results(c) }
-
-func (l *prefixListCall) serve(ctx context.Context, in *incoming) error {
-	return in.serve(ctx, (*listCall)(l))
 }
 
 type page struct {

@@ -8,7 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// MeasureQueue is PeekQueue, and also returns the queue's Pace. The Pace is nil if the keeper is of release 4.
+// MeasureQueue is PeekQueue, and also returns the queue's Pace.
 func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueInfo, *backend.Pace, error) {
 	var request paceCall
 	if err := c.read(ctx, queue, &request); err != nil {
@@ -19,14 +19,12 @@ func (c *Client) MeasureQueue(ctx context.Context, queue string) (stream.QueueIn
 
 // paceCall returns a queue's Pace together with its description, since a second call to a busy keeper could make a scrape late.
 type paceCall struct {
-	describeWithKindsCall
+	describeCall
 	pace *backend.Pace
 }
 
-func (p *paceCall) older() call { return &p.describeWithKindsCall }
-
 func (p *paceCall) results(c *codec) {
-	p.describeWithKindsCall.results(c)
+	p.describeCall.results(c)
 	optional(c, &p.pace, func(c *codec, pace *backend.Pace) {
 		number(c, &pace.OldestReady)
 		number(c, &pace.Accepted)

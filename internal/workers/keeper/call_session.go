@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// setting is one of meta.QueueSettings. They travel by name, so a new one needs no new version.
+// setting is one of meta.QueueSettings.
 type setting struct {
 	name   string
 	number int64
@@ -23,8 +23,14 @@ type setting struct {
 
 func (c *codec) setting(s *setting) {
 	c.text(&s.name)
+	c.require(s.index() >= 0)
 	number(c, &s.number)
 	c.text(&s.text)
+}
+
+// index returns the setting's index in meta.QueueSettings, or -1.
+func (s *setting) index() int {
+	return slices.IndexFunc(meta.QueueSettings, func(known meta.Setting) bool { return known.Name == s.name })
 }
 
 type settingsHolder interface {
@@ -45,17 +51,10 @@ func settingsOf[T settingsHolder](holder T) (settings []setting) {
 	return settings
 }
 
-// applySettings sets the settings that this release knows, and returns an error if any setting is unknown.
-func applySettings[T settingsHolder](holder T, settings []setting) (err error) {
-	for _, value := range settings {
-		i := slices.IndexFunc(meta.QueueSettings, func(s meta.Setting) bool { return s.Name == value.name })
-		if i < 0 {
-			err = fmt.Errorf("%w: the server's Runnel is older, and has no QueueConfig.%.100s", kafka.ErrUnsupported, value.name)
-			continue
-		}
-		meta.QueueSettings[i].Set(holder, value.number, value.text)
+func applySettings[T settingsHolder](holder T, settings []setting) {
+	for _, s := range settings {
+		meta.QueueSettings[s.index()].Set(holder, s.number, s.text)
 	}
-	return err
 }
 
 // Limits of what a worker can make the keeper store.
@@ -71,13 +70,14 @@ func newWorkerID() string {
 	return fmt.Sprintf("%.13s-%d@%.36s", rand.Text(), os.Getpid(), host)
 }
 
-// openCall opens a session.
+// openCall opens a session. It also declares the kinds, so that no take finds a reopened session without them.
 type openCall struct {
 	worker         string
 	rejoins        bool // see member.Options
 	defersSettings bool
 	config         stream.QueueConfig
 	settings       []setting
+	declared       declaration
 	noResults
 }
 
@@ -91,13 +91,10 @@ func (o *openCall) arguments(c *codec) {
 	c.text(&o.config.FromGroup)
 	number(c, &o.config.MaxRunTime)
 	list(c, &o.settings, (*codec).setting)
+	c.declaration(&o.declared)
 }
 
 func (o *openCall) serve(ctx context.Context, in *incoming) error {
-	return o.open(ctx, in, declaration{})
-}
-
-func (o *openCall) open(ctx context.Context, in *incoming, declared declaration) error {
 	switch {
 	case o.worker == "" || len(o.worker) > maxWorkerID:
 		return errMalformed
@@ -105,9 +102,7 @@ func (o *openCall) open(ctx context.Context, in *incoming, declared declaration)
 		return fmt.Errorf("%w: a queue in another process can have at most %d Topics", kafka.ErrInvalidConfig, maxTopics)
 	}
 	o.config.Group = in.queueName
-	if err := applySettings(&o.config, o.settings); err != nil {
-		return err
-	}
+	applySettings(&o.config, o.settings)
 	if q, err := in.queue(); err == nil && o.rejoins && !o.defersSettings {
 		stored, _ := q.Use()
 		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
@@ -121,7 +116,7 @@ func (o *openCall) open(ctx context.Context, in *incoming, declared declaration)
 		return err
 	}
 	member.Queue().Intake.ExpectExternalProducers()
-	return in.addSession(sessionKey{in.queueName, o.worker}, member, declared)
+	return in.addSession(sessionKey{in.queueName, o.worker}, member, o.declared)
 }
 
 // adoptCall applies a session's deferred settings to the queue. A take would apply them too, but its reply may never come.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
@@ -25,50 +24,6 @@ func (in *incoming) attempt(id lease.ID) (internals.Attempt, error) {
 		return nil, err
 	}
 	return internals.AttemptOf(d)
-}
-
-// stepNote reads or writes the fields of client.Note that a workflow's call adds. It leaves out IsFirst, because a call may arrive twice.
-func (c *codec) stepNote(n *client.Note) {
-	number(c, &n.Position)
-	c.flag(&n.SettlesDoubt)
-	number(c, &n.Began)
-	c.flag(&n.IsInner)
-}
-
-// saveStepCall saves the note of a workflow's call.
-type saveStepCall struct {
-	saveCall
-	note client.Note
-}
-
-func (s *saveStepCall) older() call { return &s.saveCall }
-
-func (s *saveStepCall) arguments(c *codec) {
-	s.saveCall.arguments(c)
-	c.stepNote(&s.note)
-}
-
-func (s *saveStepCall) serve(ctx context.Context, in *incoming) error {
-	return s.serveAs(ctx, in, s.note)
-}
-
-// saveWithCall saves a note that takes a message, or whose records are undos. It is not a refinement, because an older keeper
-// would leave the message in its mailbox, and produce the records at once. The queue recognizes a repeated call by the note.
-type saveWithCall struct {
-	saveCall
-	note client.Note
-}
-
-func (s *saveWithCall) arguments(c *codec) {
-	s.saveCall.arguments(c)
-	c.stepNote(&s.note)
-	c.text(&s.note.Box)
-	number(c, &s.note.Message)
-	c.flag(&s.note.IsUndo)
-}
-
-func (s *saveWithCall) serve(ctx context.Context, in *incoming) error {
-	return s.serveAs(ctx, in, s.note)
 }
 
 type continueCall struct {
@@ -112,43 +67,6 @@ func (c *codec) memory(m *client.Memory) {
 		number(c, field)
 	}
 	c.flag(&m.WasInterrupted)
-}
-
-// takeWithMemoryCall is a takeCall that also returns each job's client.Memory, which the handlers of package job would ask for
-// first, and the time that the call has spent in the keeper.
-type takeWithMemoryCall struct{ takeCall }
-
-func (t *takeWithMemoryCall) older() call { return &t.takeCall }
-
-func (t *takeWithMemoryCall) results(c *codec) {
-	t.takeCall.results(c)
-	optional(c, &t.waited, number)
-	for i := range t.jobs {
-		optional(c, &t.jobs[i].memory, (*codec).memory)
-	}
-}
-
-func (t *takeWithMemoryCall) serve(ctx context.Context, in *incoming) error {
-	leases, err := t.take(ctx, in)
-	size := int64(0)
-	for i, l := range leases {
-		job := &t.jobs[i]
-		if !job.hasKind() || t.needsWholeLease || size >= maxReplyBytes {
-			continue
-		}
-		if memory, err := l.RecallAtStart(); err == nil { // or else the handler asks, and gets the error
-			job.memory = &memory
-			for _, n := range memory.Notes {
-				size += int64(len(n.Name) + len(n.Value))
-			}
-		}
-	}
-	return err
-}
-
-// hasKind reports whether the job may be one of package job.
-func (j *takenJob) hasKind() bool {
-	return slices.ContainsFunc(j.record.Headers, func(h stream.Header) bool { return h.Key == kafka.HeaderKind })
 }
 
 type recallCall struct {

@@ -16,18 +16,15 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/mail"
-	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// countingKeeper is a transport that counts the calls of workflows, and can be a keeper of release 4.
+// countingKeeper is a transport that counts the calls of workflows.
 type countingKeeper struct {
-	server  *Server
-	isOlder atomic.Bool
-	calls   atomic.Int64
+	server *Server
+	calls  atomic.Int64
 	// alter, unless nil, may change the results of a call that has been served, or lose its reply with an error.
 	alter func(served call) error
 }
@@ -36,9 +33,6 @@ func (k *countingKeeper) Call(ctx context.Context, request []byte) ([]byte, erro
 	kind, _ := binary.Varint(request)
 	if int(kind) != kindOf((*watchCall)(nil)) {
 		k.calls.Add(1)
-	}
-	if k.isOlder.Load() && int(kind) > kindOf((*offsetsCall)(nil)) {
-		return encodeRefusal(kafka.ErrUnsupported), nil
 	}
 	reply, err := k.server.Serve(ctx, Peer{}, request)
 	_, served, _ := decodeRequest(request)
@@ -170,48 +164,6 @@ func TestNotesThatExceedOneReply(t *testing.T) {
 	})
 }
 
-// All that release 4 has works on its keeper. Undo and Receive wait for a newer one, and use no attempt meanwhile.
-func TestWorkflowOnAnOlderKeeper(t *testing.T) {
-	var steps atomic.Int64
-	handler := func(ctx context.Context, q *job.Queue) error {
-		_, stepErr := job.Try(ctx, "step", job.Retry{}, func(context.Context) (int64, error) {
-			if steps.Add(1) == 1 {
-				return 0, kafka.ErrStorage
-			}
-			return 0, nil
-		})
-		child := kit.Must(leaf.Record(q, 0))(t)
-		_, allErr := job.All[struct{}](ctx, "all", child, child)
-		_, signalErr := job.Await[int](ctx, "go", 0)
-		undoErr := job.Undo(ctx, "undo", child)
-		_, messageErr := job.Receive[int](ctx, "message", "box", 0)
-		return cmp.Or(stepErr, allErr, signalErr, undoErr, messageErr)
-	}
-	withWorkflow(t, handler, func(t *testing.T, k *countingKeeper, q *job.Queue) {
-		var leaves atomic.Int64
-		leaf.Handle(q, func(context.Context, *job.Job[int]) error {
-			leaves.Add(1)
-			return nil
-		})
-		k.isOlder.Store(true)
-		kit.Check(t, cmp.Or(job.Signal(t.Context(), q, "a", "go", 1), job.Send(t.Context(), q, "a", "box", "", 1)))
-		go q.Run(t.Context())
-		kit.Advance(time.Hour + 15*time.Second)
-		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, `undo "undo"`, "older Runnel")
-
-		older := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
-		_, err := older.ChangeJobs(t.Context(), "q", backend.Cancel, stream.JobFilter{IDPrefix: "other"}, time.Time{})
-		kit.Is(t, err, kafka.ErrUnsupported)
-		kit.Is(t, kit.Must(older.OpenIntake(t.Context(), "q", "q"))(t).CheckDeadlines(t.Context()), kafka.ErrUnsupported)
-		value, _, err := older.JobNote(t.Context(), "q", "a", "step:step")
-		kit.Eq(t, "one note", fmt.Sprint(string(value), err), "0<nil>")
-
-		k.isOlder.Store(false)
-		kit.Must(job.ResultOf[struct{}](t.Context(), q, "a"))(t)
-		kit.Eq(t, "calls of the step, and children", []int64{steps.Load(), leaves.Load()}, []int64{2, 2})
-	})
-}
-
 var counter = job.Kind[int]{Name: "counter"}
 
 // withCounter runs a job "a" that continues with 1 and then succeeds. It returns the arguments of its attempts, and the errors of Continue.
@@ -237,18 +189,6 @@ func withCounter(t *testing.T, fn func(t *testing.T, k *countingKeeper, q *job.Q
 	})
 }
 
-func TestContinueWaitsForANewerKeeper(t *testing.T) {
-	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
-		k.isOlder.Store(true)
-		go q.Run(t.Context())
-		kit.Advance(time.Hour + 15*time.Second)
-		kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "continue", "older Runnel")
-		k.isOlder.Store(false)
-		kit.Advance(time.Minute)
-		kit.Eq(t, "attempts", seen(), "0#1:false 0#1:true 1#1:true")
-	})
-}
-
 func TestContinueWhoseReplyIsLostHasHappenedOnce(t *testing.T) {
 	withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
 		k.alter = func(served call) error {
@@ -260,53 +200,5 @@ func TestContinueWhoseReplyIsLostHasHappenedOnce(t *testing.T) {
 		go q.Run(t.Context())
 		kit.Advance(time.Minute)
 		kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
-	})
-}
-
-// A keeper of release 5 counts the rounds of a job as notes, and delivers its first arguments. A large take has no room for the count.
-func TestLaterRoundWaitsUnderAnOlderKeeper(t *testing.T) {
-	for _, isLargeTake := range []bool{false, true} {
-		withCounter(t, func(t *testing.T, k *countingKeeper, q *job.Queue, seen func() string) {
-			var isOlder atomic.Bool
-			k.alter = func(served call) error {
-				switch served := served.(type) {
-				case *continueCall:
-					isOlder.Store(true)
-				case *recallCall:
-					if isOlder.Load() {
-						served.memory.Count += jobtable.RoundUnit
-					}
-				case *takeWithMemoryCall:
-					for i := 0; i < len(served.jobs) && isOlder.Load(); i++ {
-						taken := &served.jobs[i]
-						taken.record.Value = []byte("0")
-						taken.memory.Count += jobtable.RoundUnit
-						if isLargeTake {
-							taken.memory = nil
-						}
-					}
-				}
-				return nil
-			}
-			go q.Run(t.Context())
-			kit.Advance(time.Hour + 15*time.Second)
-			kit.Contains(t, kit.Must(q.Jobs().Get(t.Context(), "a"))(t).LastError, "has continued", "older Runnel")
-			isOlder.Store(false)
-			kit.Advance(time.Minute)
-			kit.Eq(t, "attempts", seen(), "0#1:true 1#1:true")
-		})
-	}
-}
-
-// An older keeper would drop a message that has to start a job, so it does not get one.
-func TestSendOrStartUnderAnOlderKeeper(t *testing.T) {
-	withWorkflow(t, loop, func(t *testing.T, k *countingKeeper, _ *job.Queue) {
-		start := &jobtable.StartRecord{Topic: "q", Partition: -1, Headers: []stream.Header{stream.JobID("b")}}
-		letter := mail.Letter{ID: "b", Box: "box", Start: start}
-		client := NewClient(k, slog.New(slog.DiscardHandler), time.Minute)
-		k.isOlder.Store(true)
-		kit.Says(t, client.SendMessage(t.Context(), "q", letter), kafka.ErrUnsupported, "older Runnel")
-		k.isOlder.Store(false)
-		kit.Check(t, client.SendMessage(t.Context(), "q", letter))
 	})
 }

@@ -3,10 +3,10 @@ package keeper
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"flag"
 	"fmt"
 	"math"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -26,6 +26,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -42,12 +43,12 @@ func sampleCalls() []call {
 	records := []stream.Record{record}
 	job := stream.Job{
 		Record: record, ID: "id", State: stream.JobDead, Attempts: 4, Due: at, LastError: "e", Ended: at.Add(1),
-		Outcome: stream.JobDied, Result: []byte("r"), Started: at.Add(2), Suspended: true, HasNotes: true,
+		Outcome: stream.JobDied, Result: []byte("r"), Started: at.Add(2), Suspended: true, HasNotes: true, ResultForgotten: true,
 	}
 	child := stream.ChildJob{Name: "c", Topic: "t", Partition: 1, Offset: 2, Outcome: stream.JobDied, Result: []byte("r"), Error: "e"}
 	filter := stream.JobFilter{
 		States: []stream.JobState{stream.JobHeld}, ID: "id", Key: []byte{}, Topic: "t", Partition: new(int32(0)),
-		Offset: new(int64(2)), Error: "e", ErrorKind: "*", All: true, Kind: "k",
+		Offset: new(int64(2)), Error: "e", ErrorKind: "*", All: true, Kind: "k", IDPrefix: "p",
 	}
 	stats := stream.QueueStats{
 		Ready: 1, InWork: 2, Waiting: 3, Dead: 4, WaitingUntil: at, Oldest: 5, Scheduled: 6, NextDue: at.Add(1), Held: 7,
@@ -57,69 +58,61 @@ func sampleCalls() []call {
 	settings := settingsOf(&stream.QueueConfig{PerKey: 2, DeadLetter: "d"})
 	info := stream.QueueInfo{
 		QueueStats: stats, Topics: []string{"t"}, Open: 1, Paused: true,
-		Clients: []stream.QueueClient{{MemberID: "w", ClientID: "c", Host: "h", InWork: 2}},
+		Clients: []stream.QueueClient{{MemberID: "w", ClientID: "c", Host: "h", InWork: 2}}, Kinds: map[string][]string{"w": {"k"}},
 	}
-	step := client.Note{Position: 5, SettlesDoubt: true, Began: 6, IsInner: true}
+	note := client.Note{
+		Name: "n", Value: []byte("v"), Position: 5, SettlesDoubt: true, Began: 6, IsInner: true, Box: "b", Message: 7, IsUndo: true,
+	}
 	memory := client.Memory{
 		Notes: []client.SavedNote{{Name: "n", Value: []byte("v")}}, Next: "o", Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
 		WasInterrupted: true,
 	}
-	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at}
+	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at, Extends: true, IsOrderly: true, IsAbortion: true}
+	declared := declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}
+	ticket := wait.Ticket{ID: "id", At: &place, Timestamp: 5, Checksum: math.MaxUint32, Kind: "k"}
+	second := timed{new(time.Second)}
+	partitions := []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}
 	return []call{
-		&openCall{worker: "w", rejoins: true, defersSettings: true, config: config, settings: settings},
+		&openCall{worker: "w", rejoins: true, defersSettings: true, config: config, settings: settings, declared: declared},
 		&watchCall{"w", true},
 		&leaveCall{worker: "w"},
 		&adoptCall{worker: "w"},
-		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true, nil}}, time.Second, 5, true, nil},
+		&takeCall{"w", 3, 4, true, []takenJob{{record, "id", 2, true, true, &memory}, {id: "b"}}, time.Second, 5, true, time.Minute},
 		&renewCall{"w", []lease.Report{{ID: id, Overran: 4, Status: lease.Cancelled}}, true, time.Second},
 		&ackCall{[]lease.Report{{ID: id, Ack: ack, Overran: 5, Status: lease.Ended}}, []int64{6}, untilDrained},
 		&finishCall{id, []byte("r"), records, true},
-		&saveCall{lease: id, name: "n", value: []byte("v"), records: records, changesNote: true},
+		&saveCall{lease: id, note: note, records: records, changesNote: true},
 		&savedCall{noteArguments{id, "n"}, []byte("v"), true},
-		&childCall{noteArguments{id, "c"}, child, true},
 		&getCall{"id", job},
-		&waitCall{jobArguments{"id", &place}, job},
+		&waitCall{ticket, &id, job},
 		&listCall{cursor: 1, filter: filter, page: page{[]listItem{{job: job}}, true}},
-		&pageCall{stream.JobDead, "from", 1, []stream.Job{job}, "next"},
-		&countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
+		&pageCall{second, stream.JobDead, "from", 1, []stream.Job{job}, "next"},
+		&countDeadCall{second, 1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
 		&changeCall{backend.Reschedule, filter, at, 1},
 		&pauseCall{paused: true},
 		&signalCall{id: "id", name: "n", value: []byte("v")},
-		&notesCall{jobArguments{"id", &place}, headers},
+		&notesCall{"id", &place, headers},
 		&checkTopicCall{topic: "t"},
 		&jobOfCall{"id", place, place},
 		&findOpenCall{"t", "id", "q", "held"},
-		&describeCall{"Stable", info, settings, []describedPartition{{place.TopicPartition, 1, stream.Lag{Records: 2, Time: 3}, stats}}},
-		&explainCall{[]stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
+		&describeCall{second, "Stable", info, settings, partitions},
+		&explainCall{second, []stream.Explanation{{TopicPartition: place.TopicPartition, Text: "why"}}},
 		&offsetsCall{starts: []ledger.Place{place}, removed: []string{"t"}},
-		&detailedAckCall{ackCall{reports: []lease.Report{{ID: id, Ack: lease.Ack{Extends: true, IsOrderly: true, IsAbortion: true}}}}},
-		&saveStepCall{saveCall{lease: id, name: "n", value: []byte("v")}, step},
 		&recallCall{noteArguments{id, "n"}, memory},
-		&waitForTicketCall{waitCall{jobArguments{"id", &place}, job}, 5, math.MaxUint32, &id},
-		&ticketCall{place, wait.Ticket{Kind: "k", Timestamp: 5, Checksum: math.MaxUint32}},
+		&ticketCall{place, ticket},
 		&readReplacementsCall{},
 		&announceCall{"id", place, true},
-		&takeWithMemoryCall{takeCall{
-			worker: "w", number: 1, maxJobs: 2, jobs: []takenJob{{id: "a", memory: &memory}, {id: "b"}}, waited: new(time.Second),
-		}},
-		&saveWithCall{saveCall{lease: id, name: "n", value: []byte("v")}, client.Note{Position: 1, Box: "b", Message: 7, IsUndo: true}},
 		&peekCall{noteArguments{id, "n"}, true, client.Arrival{Value: []byte("v"), Time: 1, Number: 2}},
-		&childrenCall{id, []string{"c"}, []stream.ChildJob{{Name: "c", Outcome: stream.JobCancelled, Error: "e"}}},
+		&childrenCall{id, []string{"c"}, []stream.ChildJob{child}},
 		&beginStepCall{lease: id, step: client.RunningStep{Name: "s", Began: 1}},
-		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v")}},
 		&repairCall{operator.Repair{Kind: operator.RemoveMessage, At: place, ID: "id", Name: "b", Message: 7, IsDryRun: true}, []string{"s"}},
 		&timelineCall{place, "id", []timeline.Entry{{At: place, Event: jobtable.Event{
 			Kind: "k", Name: "n", Outcome: "o", Time: 1, End: 2, Until: 3, Count: 4, Worker: "w", Error: "e", Box: "b", Value: []byte("v"),
 			Message: 5, IsInner: true,
 		}}}},
 		&noteCall{"id", "n", []byte("v"), true},
-		&wideChangeCall{changeCall{change: backend.CancelTree, filter: stream.JobFilter{IDPrefix: "p"}, changed: 2}},
-		&prefixListCall{cursor: 1, filter: stream.JobFilter{IDPrefix: "p"}, page: page{isLast: true}},
-		&checkDeadlinesCall{},
 		&paceCall{pace: &backend.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
-		&declareCall{worker: "w", declared: declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
-		&openWithKindsCall{openCall{worker: "w"}, declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}},
-		&describeWithKindsCall{describeCall{info: stream.QueueInfo{Kinds: map[string][]string{"w": {"k"}}}}},
+		&declareCall{worker: "w", declared: declared},
 		&continueCall{id, jobtable.Round{Value: []byte("v"), Token: strings.Repeat("T", 32)}, true},
 		&undosCall{query.UndoCursor{Job: place, Note: "a"}, query.UndoPage{
 			Undos: []query.HeldUndo{{Job: place, Undo: jobtable.Undo{
@@ -127,17 +120,16 @@ func sampleCalls() []call {
 			}}},
 			Next: query.UndoCursor{Job: place, Note: "b"}, IsLast: true,
 		}},
-		&sendOrStartCall{sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Start: &jobtable.StartRecord{
+		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Start: &jobtable.StartRecord{
 			Topic: "t", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{stream.JobID("id")},
-		}}}},
-		&timedCall{time.Second, &countDeadCall{1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}}},
+		}}},
 		&holdCall{worker: "w", number: 3},
 		&roomCall{"t", 2, bound.Reading{Room: -1, Full: kafka.FullError{Bound: "MaxWait", Limit: 3, Reader: "q", RetryAfter: 4}}},
 	}
 }
 
-// Each call arrives whole, and keeps its bytes, so that two releases can work together during a deploy.
-func TestCallsKeepTheirBytes(t *testing.T) {
+// Each call arrives whole. Its bytes change only with the version, so that releases of one version can work together.
+func TestCallsMatchTheirVersion(t *testing.T) {
 	var text strings.Builder
 	kit.Eq(t, "samples", len(sampleCalls()), len(calls))
 	for _, sent := range sampleCalls() {
@@ -158,11 +150,25 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	for i, kind := range errorKinds {
 		fmt.Fprintf(&text, "error %d %v\n", i, kind)
 	}
-	const golden = "testdata/calls.golden"
-	if *rewrite {
-		kit.Check(t, os.WriteFile(golden, []byte(text.String()), 0o644))
+	for _, s := range meta.QueueSettings { // a worker that lacks a setting would remove it from the queue
+		fmt.Fprintf(&text, "setting %s\n", s.Name)
 	}
-	kit.Eq(t, golden, text.String(), string(kit.Must(os.ReadFile(golden))(t)))
+	kit.PinProtocol(t, "testdata/calls.golden", int(NewestVersion), text.String(), *rewrite)
+}
+
+func TestUnknownCallOrSettingIsMalformed(t *testing.T) {
+	unknownSetting := kit.Must(encodeRequest("q", &openCall{worker: "w", settings: []setting{{name: "Future", number: 1}}}))(t)
+	for _, request := range [][]byte{binary.AppendVarint(nil, int64(len(calls))), unknownSetting} {
+		_, _, err := decodeRequest(request)
+		kit.Is(t, err, errMalformed)
+	}
+}
+
+// A refusal has no results, and so suits every call.
+func TestRefusalArrives(t *testing.T) {
+	for _, sample := range sampleCalls() {
+		kit.Is(t, decodeReply(encodeRefusal(kafka.ErrUnsupported), sample), kafka.ErrUnsupported)
+	}
 }
 
 // No request or reply makes a decoder panic, and a request that decodes has a stable form (F16).

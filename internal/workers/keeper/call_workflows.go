@@ -2,11 +2,7 @@ package keeper
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
-	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
@@ -23,14 +19,7 @@ func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Lett
 	if letter.Key == "" {
 		shouldRetry = c.unlessSent
 	}
-	if letter.Start == nil {
-		return c.write(ctx, queue, &sendCall{letter: letter}, shouldRetry)
-	}
-	err := c.write(ctx, queue, &sendOrStartCall{sendCall{letter: letter}}, shouldRetry)
-	if errors.Is(err, kafka.ErrUnsupported) {
-		return fmt.Errorf("a message cannot start a job, since %v: %w", client.ErrOlderKeeper, err)
-	}
-	return err
+	return c.write(ctx, queue, &sendCall{letter: letter}, shouldRetry)
 }
 
 type sendCall struct {
@@ -43,27 +32,18 @@ func (s *sendCall) arguments(c *codec) {
 	c.text(&s.letter.Box)
 	c.text(&s.letter.Key)
 	c.bytes(&s.letter.Value)
+	optional(c, &s.letter.Start, func(c *codec, r *jobtable.StartRecord) {
+		c.text(&r.Topic)
+		number(c, &r.Partition)
+		c.require(r.Partition >= -1)
+		c.bytes(&r.Key)
+		c.bytes(&r.Value)
+		list(c, &r.Headers, (*codec).header)
+	})
 }
 
 func (s *sendCall) serve(ctx context.Context, in *incoming) error {
 	return in.backend.SendMessage(ctx, in.queueName, s.letter)
-}
-
-// sendOrStartCall sends a letter with a start. It is not a refinement, because an older keeper could drop the message.
-type sendOrStartCall struct{ sendCall }
-
-func (s *sendOrStartCall) arguments(c *codec) {
-	s.sendCall.arguments(c)
-	if c.isReading {
-		s.letter.Start = new(jobtable.StartRecord)
-	}
-	r := s.letter.Start
-	c.text(&r.Topic)
-	number(c, &r.Partition)
-	c.require(r.Partition >= -1)
-	c.bytes(&r.Key)
-	c.bytes(&r.Value)
-	list(c, &r.Headers, (*codec).header)
 }
 
 // RepairJob implements backend.Backend. A repair without a reply is not retried, because the retry could drop the steps that have
@@ -179,12 +159,8 @@ func (u *undosCall) serve(ctx context.Context, in *incoming) (err error) {
 // JobNote implements backend.Backend.
 func (c *Client) JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, _ error) {
 	request := noteCall{id: id, name: name}
-	if err := c.read(ctx, queue, &request); !errors.Is(err, kafka.ErrUnsupported) {
-		return request.value, request.ok, err
-	}
-	notes, err := c.JobNotes(ctx, queue, id, nil)
-	value, ok = notes[name]
-	return value, ok, err
+	err := c.read(ctx, queue, &request)
+	return request.value, request.ok, err
 }
 
 type noteCall struct {

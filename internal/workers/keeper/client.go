@@ -20,7 +20,7 @@ type Client struct {
 	logger    *slog.Logger
 	timeout   time.Duration
 
-	checked      sync.Map // from a queue and a subject to the time.Time of checkCached
+	checked      sync.Map // from a queue and a topic to the time.Time of checkTopic
 	onePartition sync.Map // from a queue to the bool of its last announceCall
 	gates        gates
 }
@@ -39,6 +39,7 @@ func (c *Client) try(ctx context.Context, queue string, request call) error {
 	if err := kafka.ContextError(ctx); err != nil {
 		return err
 	}
+	noteTimeLeft(ctx, request)
 	message, err := encodeRequest(queue, request)
 	if err != nil {
 		return err
@@ -47,11 +48,7 @@ func (c *Client) try(ctx context.Context, queue string, request call) error {
 	if err != nil {
 		return err
 	}
-	err = decodeReply(reply, request)
-	if refined, ok := request.(refinement); ok && errors.Is(err, kafka.ErrUnsupported) {
-		return c.try(ctx, queue, refined.older())
-	}
-	return err
+	return decodeReply(reply, request)
 }
 
 // stall describes a call that has not got through so far.
@@ -74,7 +71,7 @@ func (c *Client) unlessSent(s stall) bool { return !s.mayHaveRun && c.isBrief(s)
 func (c *Client) repeat(ctx context.Context, queue string, request call, shouldRetry retryPolicy) (mayHaveRun bool, err error) {
 	var s stall
 	for failures := 1; ; failures++ {
-		err := c.try(ctx, queue, withDeadline(ctx, request))
+		err := c.try(ctx, queue, request)
 		s.mayHaveRun = s.mayHaveRun || errors.Is(err, kafka.ErrOutcomeUnknown)
 		if !errors.Is(err, ErrAway) {
 			return s.mayHaveRun, kafka.Certain(err)

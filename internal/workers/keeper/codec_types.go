@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/wait"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -26,6 +27,16 @@ func (c *codec) leaseID(id *lease.ID) {
 	number(c, &id.Started)
 }
 
+func (c *codec) ticket(t *wait.Ticket) {
+	checksum := int64(t.Checksum)
+	c.text(&t.ID)
+	optional(c, &t.At, (*codec).place)
+	c.text(&t.Kind)
+	number(c, &t.Timestamp)
+	number(c, &checksum)
+	t.Checksum = uint32(checksum)
+}
+
 func (c *codec) header(h *stream.Header) {
 	c.text(&h.Key)
 	c.bytes(&h.Value)
@@ -43,16 +54,7 @@ func (c *codec) record(r *stream.Record) {
 	list(c, &r.Headers, (*codec).header)
 }
 
-// looksForgotten derives stream.Job.ResultForgotten from the other fields, because release 4's encoding of a job has no room for it.
-func looksForgotten(j *stream.Job) bool {
-	return j.Outcome == stream.JobAccepted && j.Started.IsZero() && j.Result == nil
-}
-
 func (c *codec) job(j *stream.Job) {
-	if !c.isReading && looksForgotten(j) && !j.ResultForgotten { // a crash has lost the time of its start
-		j = new(*j)
-		j.Started = j.Ended
-	}
 	c.record(&j.Record)
 	c.text(&j.ID)
 	number(c, &j.State)
@@ -65,9 +67,7 @@ func (c *codec) job(j *stream.Job) {
 	c.time(&j.Started)
 	c.flag(&j.Suspended)
 	c.flag(&j.HasNotes)
-	if c.isReading {
-		j.ResultForgotten = looksForgotten(j)
-	}
+	c.flag(&j.ResultForgotten)
 }
 
 func (c *codec) child(j *stream.ChildJob) {
@@ -83,6 +83,7 @@ func (c *codec) child(j *stream.ChildJob) {
 func (c *codec) filter(f *stream.JobFilter) {
 	list(c, &f.States, number)
 	c.text(&f.ID)
+	c.text(&f.IDPrefix)
 	c.bytes(&f.Key)
 	c.text(&f.Topic)
 	optional(c, &f.Partition, number)
@@ -102,7 +103,8 @@ func (c *codec) stats(s *stream.QueueStats) {
 	c.time(&s.NextDue)
 }
 
-// errorKinds lists the errors that errors.Is still matches after a call. They are sent by their index, so new ones go at the end.
+// errorKinds lists the errors that errors.Is still matches after a call. They are sent by their index. A process of another
+// version has to understand its refusal, so new ones go at the end.
 var errorKinds = []error{
 	kafka.ErrOutcomeUnknown, kafka.ErrClosed, kafka.ErrReadOnly, kafka.ErrUnsupported, kafka.ErrTimeout,
 	kafka.ErrInvalidConfig, kafka.ErrInvalidGroup, kafka.ErrInvalidTopic, kafka.ErrInvalidRecord, kafka.ErrRecordTooLarge,

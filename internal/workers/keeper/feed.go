@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -50,36 +49,27 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 	switch r := request.(type) {
 	case *openCall:
 		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
-	case *openWithKindsCall:
-		return in.feed.Follow(ctx, r.config, func() error { return r.serve(ctx, in) })
-	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall, *sendCall, *repairCall, *timelineCall,
-		*noteCall, *sendOrStartCall:
+	case *getCall, *pageCall, *countDeadCall, *signalCall, *notesCall, *findOpenCall, *sendCall, *repairCall, *timelineCall, *noteCall:
 		err = in.feed.CatchUp(ctx)
 	case *changeCall:
-		err = in.catchUpFor(ctx, r.change)
-	case *wideChangeCall:
-		err = in.catchUpFor(ctx, r.change)
+		if _, cancels := r.change.Order(); !cancels { // to cancel, the queue catches up by itself, once no job can escape it
+			err = in.feed.CatchUp(ctx)
+		}
 	case *listCall:
 		if r.serial == 0 {
 			err = in.feed.CatchUp(ctx)
 		}
-	case *prefixListCall:
-		if r.serial == 0 {
-			err = in.feed.CatchUp(ctx)
-		}
-	case *waitCall, *waitForTicketCall:
+	case *waitCall:
 		if err = in.feed.CatchUp(ctx); errors.Is(err, kafka.ErrTimeout) {
 			err = fmt.Errorf("%w: %v", ErrAway, err) // Wait outlasts any outage
 		}
 	case *ackCall:
 		in.noteArrivalsBeforeAcks(ctx, r.reports...)
-	case *detailedAckCall:
-		in.noteArrivalsBeforeAcks(ctx, r.reports...)
 	case *finishCall:
 		in.noteArrivalsBeforeAcks(ctx, lease.Report{ID: r.lease})
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
-	case *describeCall, *describeWithKindsCall, *explainCall, *paceCall:
+	case *describeCall, *explainCall, *paceCall:
 		brief, cancel := context.WithTimeout(ctx, query.TimeToCatchUp(ctx, briefCatchUp))
 		defer cancel()
 		in.lagging = in.feed.CatchUp(brief)
@@ -88,13 +78,6 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		return err
 	}
 	return request.serve(ctx, in)
-}
-
-func (in *incoming) catchUpFor(ctx context.Context, change backend.Change) error {
-	if _, cancels := change.Order(); cancels { // the queue catches up by itself, once no job can escape it
-		return nil
-	}
-	return in.feed.CatchUp(ctx)
 }
 
 // noteArrivalsBeforeAcks tells the queue which records have arrived in the cluster, if one of the acknowledgements may end a job that has

@@ -197,7 +197,7 @@ func (r *remoteGate) ask(request *roomCall) {
 	case err == nil:
 		r.mu.last = request.reading
 		r.mu.isUnused = true
-	case errors.Is(err, kafka.ErrUnsupported), errors.Is(err, kafka.ErrUnknownGroup): // an older keeper, or a deleted queue
+	case errors.Is(err, kafka.ErrUnknownGroup): // the queue has been deleted
 		r.mu.last = bound.Reading{}
 	}
 	r.mu.answeredAt = time.Now()

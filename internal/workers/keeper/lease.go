@@ -22,7 +22,6 @@ type heldJob struct {
 	attempt     int
 	leaderEpoch int32
 	isTrial     bool
-	lacksMemory bool             // the reply to its take had no room for its memory
 	delivery    *stream.Delivery // until takeDelivery
 	handler     client.HandlerContext
 	// The keeper's wall clock showed wall at some moment from repliedAfter to takenAt, by this process's clock.
@@ -48,7 +47,7 @@ type heldJob struct {
 // expiry. sent is when the take was sent. The caller holds mu.
 func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 	now := time.Now()
-	repliedAfter := now.Add(-w.travelTime(take, now.Sub(sent)))
+	repliedAfter := now.Add(-take.travelTime(now.Sub(sent)))
 	leases := make([]*heldJob, len(take.jobs))
 	for i, j := range take.jobs {
 		l := &heldJob{
@@ -56,7 +55,6 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 			id:   take.leaseID(i),
 			wall: time.UnixMilli(take.now), repliedAfter: repliedAfter, takenAt: now, until: sent.Add(take.grant),
 		}
-		l.lacksMemory = j.memory == nil && take.waited != nil && j.hasKind()
 		l.delivery = &stream.Delivery{Record: j.record, ID: j.id, Attempt: j.attempt, Snoozed: j.hasSnoozed, Deadline: l.until}
 		hidden.Of(l.delivery).Bind(l.delivery, w.config.Group, l)
 		w.mu.leases[l] = struct{}{}
@@ -76,15 +74,8 @@ func (t *takeCall) leaseID(job int) lease.ID {
 }
 
 // travelTime returns how much of a take's whole duration the call and its reply have spent in transit.
-func (w *Worker) travelTime(take *takeCall, whole time.Duration) time.Duration {
-	waited := whole
-	switch {
-	case take.waited != nil:
-		waited = *take.waited
-	case !take.isProvisional: // a keeper of release 4 tells that only by what it adds to the lease
-		waited = take.grant - w.config.Lease
-	}
-	return whole - min(max(waited, 0), whole)
+func (t *takeCall) travelTime(whole time.Duration) time.Duration {
+	return whole - min(max(t.waited, 0), whole)
 }
 
 // takeDelivery returns the delivery, once. From then on the lease does not keep the record in memory.
@@ -217,14 +208,9 @@ func (l *heldJob) sendLast(ctx context.Context, request call, hadEnded *bool) er
 
 func (l *heldJob) Save(ctx context.Context, note client.Note, next []stream.Record) error {
 	l.noteSave(note.Name)
-	save := saveStepCall{saveCall{lease: l.id, name: note.Name, value: note.Value, records: next}, note}
-	if note.IsUndo || note.Message != 0 {
-		mayHaveRun, err := l.send(ctx, new(saveWithCall(save)), l.whileInTime)
-		return withDoubt(mayHaveRun, olderKeeperError(err))
-	}
-	request := call(&save)
-	if note.Position == 0 {
-		request = save.older()
+	save := saveCall{lease: l.id, note: note, records: next}
+	if note.IsUndo || note.Message != 0 { // the queue recognizes a repeated call by the note
+		return withDoubt(l.send(ctx, &save, l.whileInTime))
 	}
 	if len(next) > 0 {
 		if err := l.worker.awaitState(ctx, l.tryBeginSave); err != nil {
@@ -238,7 +224,7 @@ func (l *heldJob) Save(ctx context.Context, note client.Note, next []stream.Reco
 		save.changesNote = !before.ok || !bytes.Equal(before.value, note.Value)
 	}
 	isRepeatable := len(next) == 0 || save.changesNote
-	return withDoubt(l.send(ctx, request, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
+	return withDoubt(l.send(ctx, &save, func(s stall) bool { return (isRepeatable || !s.mayHaveRun) && l.isInTime() }))
 }
 
 // tryBeginSave claims the right to run a Save with records, and reports whether it was free. Such calls must run one at a time,

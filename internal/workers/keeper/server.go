@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -69,12 +68,11 @@ func (in *incoming) queue() (*queue.Queue, error) { return in.broker.QueueAdmin.
 // not a well-formed call of a worker.
 func (s *Server) Serve(ctx context.Context, from Peer, request []byte) (reply []byte, err error) {
 	name, decoded, err := decodeRequest(request)
-	if errors.Is(err, kafka.ErrUnsupported) {
-		return encodeRefusal(err), nil
-	}
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := withTimeLeft(ctx, decoded)
+	defer cancel()
 	in := &incoming{Server: s, Peer: from, queueName: name, arrived: time.Now()}
 	err = in.serve(ctx, decoded)
 	return encodeReply(decoded, err), nil

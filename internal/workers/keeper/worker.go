@@ -108,8 +108,11 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 func (w *Worker) DrainTimeout() time.Duration { return w.config.DrainTimeout }
 
 func (w *Worker) openCall(rejoins bool) *openCall {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	return &openCall{
 		worker: w.id, rejoins: rejoins, defersSettings: w.defersSettings.Load(), config: w.config, settings: settingsOf(&w.config),
+		declared: w.mu.declared,
 	}
 }
 
@@ -118,7 +121,7 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err := send(); !errors.Is(err, kafka.ErrUnknownMember) {
 		return err
 	}
-	err := w.client.read(ctx, w.config.Group, w.rejoinCall())
+	err := w.client.read(ctx, w.config.Group, w.openCall(true))
 	if errors.Is(err, kafka.ErrUnknownGroup) {
 		// A new queue would run all records of its topics again.
 		w.giveUp(fmt.Errorf("%w; it was deleted, or the server has lost its data", err))
@@ -253,7 +256,7 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 	w.mu.Lock()
 	interrupts := w.mu.interrupts
 	w.mu.Unlock()
-	take := takeWithMemoryCall{takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}}
+	take := takeCall{worker: w.id, number: randomNumber(), maxJobs: maxJobs, needsWholeLease: r == nil}
 	sent := time.Now()
 	err := w.sendTake(ctx, &take, sent)
 
@@ -270,7 +273,7 @@ func (w *Worker) takeOnce(ctx context.Context, maxJobs int, r *run) ([]*heldJob,
 	if w.mu.interrupts != interrupts { // the notice may have overtaken its job
 		chans.Signal(w.renewNow)
 	}
-	return w.addLeases(&take.takeCall, sent, r), nil
+	return w.addLeases(&take, sent, r), nil
 }
 
 // Receive implements stream.Queue.

@@ -122,7 +122,7 @@ func (w *Worker) sendAcks() error {
 func (w *Worker) sendOldestAcks(limit int) error {
 	w.mu.Lock()
 	leases := slices.Clone(w.mu.unsent[:min(len(w.mu.unsent), limit)])
-	request := detailedAckCall{ackCall{unanswered: w.mu.unanswered, reports: make([]lease.Report, len(leases))}}
+	request := ackCall{unanswered: w.mu.unanswered, reports: make([]lease.Report, len(leases))}
 	for i, l := range leases {
 		request.reports[i] = lease.Report{ID: l.id, Ack: *l.ack, Overran: l.overran}
 	}
@@ -131,7 +131,7 @@ func (w *Worker) sendOldestAcks(limit int) error {
 		return nil
 	}
 
-	err := w.client.try(w.ctx, w.config.Group, request.simplest())
+	err := w.client.try(w.ctx, w.config.Group, &request)
 	for i, r := range request.reports {
 		// A partition that stays unreadable must not hold up the others for ever.
 		if err == nil && r.Status == lease.Unreadable && leases[i].isInTime() {

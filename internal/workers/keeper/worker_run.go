@@ -151,14 +151,10 @@ func (r *run) Acquire(context.Context) (*heldJob, error) {
 		chans.Signal(r.freed)
 		select {
 		case l := <-r.ready:
-			switch {
-			case !l.mayStart():
-				l.ackLater(unbegun)
-			case l.awaitsNewerKeeper():
-				l.ackLater(lease.Ack{Type: lease.Snooze, Delay: client.UpgradeDelay, Reason: errRoundUnknown.Error()})
-			default:
+			if l.mayStart() {
 				return l, nil
 			}
+			l.ackLater(unbegun)
 		case <-r.taking.Done():
 		}
 	}

@@ -57,7 +57,7 @@ func (j *takenJob) size() int {
 }
 
 // sendTake sends a take, whose grant counts from sent. After kafka.ErrOutcomeUnknown, the caller must give its number back.
-func (w *Worker) sendTake(ctx context.Context, take *takeWithMemoryCall, sent time.Time) error {
+func (w *Worker) sendTake(ctx context.Context, take *takeCall, sent time.Time) error {
 	if w.gauge.IsSlow() { // the reply to an abandoned take may still fill the link
 		if err := w.awaitState(ctx, func() bool { return len(w.mu.unanswered) == 0 }); err != nil {
 			return err
@@ -74,7 +74,7 @@ func (w *Worker) sendTake(ctx context.Context, take *takeWithMemoryCall, sent ti
 		wasDelayed = true
 		if time.Since(heldAt) >= w.config.Lease/renewalsPerLease {
 			heldAt = time.Now()
-			// A keeper of release 6 refuses the call. renewLate finds out what has become of the leases.
+			// Whether or not the call gets through, renewLate finds out what has become of the leases.
 			w.goroutines.Go(func() { _ = w.client.try(ctx, w.config.Group, &holdCall{worker: w.id, number: take.number}) })
 		}
 	}
@@ -87,13 +87,13 @@ func (w *Worker) sendTake(ctx context.Context, take *takeWithMemoryCall, sent ti
 		return err
 	}
 
-	took := w.travelTime(&take.takeCall, time.Since(sent))
+	took := take.travelTime(time.Since(sent))
 	if !wasDelayed {
 		took = min(took, gauge.Target/2) // the keeper was slow and not the link, so takes may grow
 	}
 	w.gauge.arrived(take.jobs, took)
 	if wasDelayed && took > w.config.Lease/renewalsPerLease {
-		return w.renewLate(watched, &take.takeCall, sent, took)
+		return w.renewLate(watched, take, sent, took)
 	}
 	return nil
 }

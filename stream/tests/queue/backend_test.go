@@ -163,7 +163,6 @@ func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 func enqueueThroughIntake(r *queueRig, intake api.Intake) ledger.Place {
 	t, ctx := r.t, r.ctx
 	at := func(offset int64) ledger.Place { return ledger.Place{TopicPartition: rig.Jobs0, Offset: offset} }
-	r.ok(intake.CheckDeadlines(ctx))
 	jobOf, stop := intake.Watch("p")
 	defer stop()
 	r.enqueue("", "old", stream.JobID("p"), stream.Header{Key: stream.HeaderKind, Value: []byte("mail")})
