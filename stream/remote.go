@@ -170,7 +170,7 @@ type RemoteMetrics struct {
 	// again.
 	Damaged int64
 	// Standbys is the number of standbys that keep up with the copy. SilentStandbys counts those that have been silent for three
-	// times Remote.Lease, and forgets each after an hour. Neither counts standbys that run release 4.
+	// times Remote.Lease, and forgets each after an hour.
 	Standbys, SilentStandbys int
 }
 

@@ -26,7 +26,7 @@ func (b *Broker) loadLatestClock() {
 	stored, _ := b.meta.LatestClock()
 	b.savedClock = savedClock{stored, time.Now()}
 	b.clock.note(stored)
-	ofRetention, _ := b.meta.Clock() // earlier releases store only this one
+	ofRetention, _ := b.meta.Clock() // a store may have only this one
 	b.clock.note(ofRetention.Wall)
 }
 

@@ -73,7 +73,7 @@ func (p *Partition) TopicPartition() kafka.TopicPartition { return p.tp }
 func (p *Partition) CreatedAtChange() int64 { return p.createdAt }
 
 // AddedAt returns when the partition was added to its topic, in ms. ok is false if the topic was created with the partition, or if it
-// was added by an older release that did not record the time.
+// is stored without that time.
 func (p *Partition) AddedAt() (at int64, ok bool) {
 	for _, addition := range slices.Backward(*p.t.additions.Load()) {
 		if addition.From <= int(p.tp.Partition) {

@@ -30,7 +30,7 @@ func (p *Partition) RemovedEnd(start int64, isCommittedOnly bool) (int64, error)
 // removedEnds returns the stored ends for a log start. The caller has called beginCall.
 func (p *Partition) removedEnds(start int64) (meta.RemovedEnds, error) {
 	ends, ok, err := p.b.meta.RemovedEnds(p.id)
-	if !ok || err != nil || ends.LogStart < start { // an earlier release may have moved the start since
+	if !ok || err != nil || ends.LogStart < start { // the stored ends may belong to an earlier start
 		return meta.RemovedEnds{LogStart: start, Records: start, Committed: start}, ignoreDamage(err)
 	}
 	return meta.RemovedEnds{LogStart: start, Records: min(ends.Records, start), Committed: min(ends.Committed, start)}, nil

@@ -165,7 +165,7 @@ func (ss *Subscriptions) loadRun(group string, hasOffsets bool) (run *groupRun, 
 	}
 
 	isNewGroup = !hasState && !hasOffsets
-	if isNewGroup { // an earlier release deletes a group without its subscription
+	if isNewGroup { // a stored subscription may have outlived its group
 		stored = meta.Subscription{}.Clone()
 	}
 	run = &groupRun{group: group, began: time.Now(), stored: stored, earlier: selectionOf(stored), members: map[*Subscriber]Selection{}}

@@ -27,7 +27,7 @@ func (v *Verifier) GivenUpEnd(ctx context.Context, p *Partition) (int64, error) 
 		return 0, err
 	}
 
-	// The ranges are unknown beside a writer, and after a repair by release 6. Then any gap may be from the repair.
+	// The ranges are unknown beside a writer, and after a repair that has stored none. Then any gap may be from the repair.
 	if len(skips) == 0 && v.hasReplacedFiles(p) {
 		return f.lastGapEnd(ctx)
 	}

@@ -90,7 +90,7 @@ func ParseDue(text string, timestamp int64) (int64, error) {
 }
 
 // FormatDue returns a value of HeaderDue that ParseDue accepts in any record. The few times that could be taken for
-// another unit get a plus sign, which earlier versions read too.
+// another unit get a plus sign.
 func FormatDue(ms int64) []byte {
 	var text []byte
 	if checkMillis(ms) != nil && isInAnotherUnit(ms, NoTimestamp) {

@@ -180,7 +180,7 @@ func (p *partition) attach() error {
 		p.Table.SetNext(max(p.Table.Next(), p.Bounds.Start))
 		p.cleanedBefore = cleaned
 	}
-	// Even if no job changes, the next commit has to store the first floor, or replace the runs of an earlier version.
+	// Even if no job changes, the next commit has to store the first floor, or replace the stored runs.
 	if p.isNew || p.hasStoredRuns {
 		p.Table.Touch()
 		p.MarkUnsaved()

@@ -166,7 +166,7 @@ func expireDead(p *ledger.Partition) (worked bool, err error) {
 	return p.ApplyToFirst(jobtable.Dead, first.At, rules.Dismissed)
 }
 
-// indexKeys builds the next chunk of the key index, in a table that an earlier version wrote without one.
+// indexKeys builds the next chunk of the key index, in a table that was stored without one.
 func indexKeys(p *ledger.Partition) (worked bool, err error) {
 	if p.Table.HasKeyIndex() || p.Queue.IsReadOnly {
 		return false, nil

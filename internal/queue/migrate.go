@@ -7,7 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
-// migrate moves the runs of an earlier version into the table. After a repair, they may overlap or leave gaps.
+// migrate moves stored runs, the form of a queue without a table, into the table. After a repair, they may overlap or leave gaps.
 func (p *partition) migrate(runs []meta.QueueRun) {
 	p.hasStoredRuns = len(runs) > 0
 	for _, run := range runs {

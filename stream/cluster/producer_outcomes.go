@@ -33,7 +33,7 @@ type txnOutcomes struct {
 	latest   *txnOutcome // of the last transaction that the coordinator has learned of
 	// stored is what the writer itself remembers; see client.Unconfirmed.Starts.
 	stored map[stream.TopicPartition]int64
-	// beganWithoutAccount says that stored knows nothing of the predecessors, as after an upgrade from release 7.
+	// beganWithoutAccount says that stored knows nothing of the predecessors, as after a checkpoint without Unconfirmed.
 	beganWithoutAccount bool
 }
 

@@ -37,7 +37,7 @@ func TestWaitsOutlastABootIn1970(t *testing.T) {
 			case j.ID == "await":
 				_, _ = job.Await[int](ctx, "go", time.Minute)
 				return nil
-			case j.ID == "old step" && j.Attempt == 1: // release 6 has not saved the length of a backoff
+			case j.ID == "old step" && j.Attempt == 1: // a stored note without the start of its backoff
 				note := fmt.Appendf(nil, `{"attempts":1,"until":%q}`, j.Now().Add(time.Minute).Format(time.RFC3339))
 				return cmp.Or(j.Save(ctx, "try:old step", note), errBroken)
 			}

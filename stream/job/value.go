@@ -18,7 +18,6 @@ import (
 // does, unless the value would be too large then.
 func encode(value any) ([]byte, error) {
 	data, err := marshal(value)
-	data = toSavedTickets(data)
 	if err != nil || len(data) > stream.MaxJobValue {
 		return encodeCompactly(value)
 	}
@@ -38,7 +37,7 @@ func encodeCompactly(value any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
 	}
-	return toSavedTickets(data), nil
+	return data, nil
 }
 
 // isPassing reports whether a codec or a JSON method has asked for another try, with stream.RetryAfter or Snooze.

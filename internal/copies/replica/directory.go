@@ -98,7 +98,7 @@ func (l local) check(head *header, s *Settings) error {
 // isWriterOf reports whether the writer of head has used this very directory. Its lock then shows that the writer has ended.
 func (l local) isWriterOf(head *header) bool { return l.descendsFrom(head) && l.isInPlace() }
 
-// isInPlace reports whether the directory is where it was at its last capture. Earlier releases have not noted that.
+// isInPlace reports whether the directory is where it was at its last capture. A stored lineage may lack the place.
 func (l local) isInPlace() bool {
 	return l.lineage.Place == vfs.Place{} || l.place.Matches(l.lineage.Place)
 }

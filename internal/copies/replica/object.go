@@ -146,7 +146,7 @@ func openObject(name string, object []byte, k kind) (body []byte, err error) {
 	case crc32.ChecksumIEEE(object[:end]) != binary.BigEndian.Uint32(object[end:]):
 		return nil, damaged(name, "its checksum is wrong")
 	case object[len(magic)] != formatVersion:
-		return nil, fmt.Errorf("%w: object %s has format %d, and this release reads format %d",
+		return nil, fmt.Errorf("%w: object %s has format %d, and this release reads format %d; upgrade it",
 			kafka.ErrUnsupported, name, object[len(magic)], formatVersion)
 	case kind(object[len(magic)+1]) != k:
 		return nil, damaged(name, "it is of another kind")

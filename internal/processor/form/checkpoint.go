@@ -33,7 +33,7 @@ type Checkpoint struct {
 	ID       uint64 `json:"id"`
 	Previous uint64 `json:"previous"`
 	// History is random, and stays the same until the state starts empty, or is imported from anything but the export of the
-	// topic's last checkpoint. It is 0 in a state that release 6 has written.
+	// topic's last checkpoint. A stored checkpoint may lack it.
 	History uint64 `json:"history,omitzero"`
 	// Parent is the export whose import has begun History, if that was the processor's own and the topic had no state.
 	Parent Parent `json:"parent,omitzero"`
@@ -50,12 +50,12 @@ type Checkpoint struct {
 	Late     int64 `json:"late,omitzero"`
 	Dead     int64 `json:"dead,omitzero"`
 	Erasures int64 `json:"erasures,omitzero"`
-	// ErasedAt is the wall time in ms of the last call of Erase, and rises with each. Release 6 drops it.
+	// ErasedAt is the wall time in ms of the last call of Erase, and rises with each. A stored checkpoint may lack it.
 	ErasedAt int64 `json:"erased_at,omitzero"`
 	// Outputs has the topics that were last written to, the latest first. An embedded processor leaves it empty.
 	Outputs []string `json:"outputs,omitempty"`
 	// Unconfirmed has the output of this transaction, and that of earlier ones whose markers Kafka may have skipped. It is nil except
-	// on Kafka, and release 7 drops it.
+	// on Kafka, and a stored checkpoint may lack it there too.
 	Unconfirmed Starts `json:"unconfirmed,omitzero"`
 
 	// Shards is the number of the processor's shards, or 0 if it has none.
@@ -111,7 +111,7 @@ type Parent struct {
 // Supersedes reports whether the state at c is the one at another checkpoint, or has grown from it. A state that was restored and has
 // since passed the other's Number counts too.
 func (c Checkpoint) Supersedes(other Checkpoint) bool {
-	isSameHistory := c.History == other.History || c.History == 0 // release 6 drops it
+	isSameHistory := c.History == other.History || c.History == 0 // a stored checkpoint may lack it
 	isLater := isSameHistory && c.Number > other.Number
 	isDescendant := c.Parent.History == other.History && c.Parent.Number >= other.Number
 	return c.Digest == other.Digest || ((isLater || isDescendant) && !c.IsImporting)

@@ -70,7 +70,7 @@ type Failures struct {
 	Attempts int       `json:"attempts"`
 	Error    string    `json:"error,omitzero"`
 	InDoubt  bool      `json:"in_doubt,omitzero"`
-	Since    time.Time `json:"since,omitzero"`  // the start of its backoff; release 6 never sets it
+	Since    time.Time `json:"since,omitzero"`  // the start of its backoff; a stored note may lack it
 	Until    time.Time `json:"until,omitzero"`  // the end of its backoff
 	IsFailed bool      `json:"failed,omitzero"` // it has no attempt left
 	IsPassed bool      `json:"passed,omitzero"` // the handler has made another call since
@@ -111,6 +111,6 @@ type Undos struct {
 	// IsInBranch says that the call was not on the handler's own goroutine. Other goroutines may then have added to Steps, or taken
 	// from them.
 	IsInBranch bool `json:"in_branch,omitzero"`
-	// IsHandled says that the program had a handler for the kind of each record. Release 5 never sets it.
+	// IsHandled says that the program had a handler for the kind of each record. A stored note may lack it even so.
 	IsHandled bool `json:"handled,omitzero"`
 }

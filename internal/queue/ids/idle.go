@@ -55,11 +55,11 @@ func (r *Registry) IsIdle(p *ledger.Partition, dead *jobtable.Job) (bool, error)
 	if hasLaterSuccess || err != nil {
 		return false, err
 	}
-	// A job has no note if it died under release 5, or before the queue's first undo. The history then has to reach back to its death.
+	// A stored dead job may have no note, as when it died before the queue's first undo. The history then has to reach back to its death.
 	if !isKnown && !q.IsKept(dead.Time, q.Settings.KeepFinished) {
 		return false, nil
 	}
-	// A keeper of release 5 may have run the queue in between without updating the note, so check the history too.
+	// A stored note may have missed a success, so check the history too.
 	hasSucceeded, err := r.hasSucceededSince(dead.ID, dead.Time)
 	return !hasSucceeded && err == nil, err
 }

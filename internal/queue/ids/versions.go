@@ -104,8 +104,8 @@ func (v *version) giveWay() error {
 }
 
 // SupersedeEarlierVersions marks the dead jobs of an id that must not be revived. Call it before reviving job. Of the versions that
-// selects accepts, only the last may be revived. A version that is older than a dead replacement may not be revived either, and release 4
-// did not mark those. The result lists the selected versions that give way to a later selected version, the newest first.
+// selects accepts, only the last may be revived. A version that is older than a dead replacement may not be revived either, and a stored
+// one may lack its mark. The result lists the selected versions that give way to a later selected version, the newest first.
 func SupersedeEarlierVersions(
 	q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,
 ) (earlier []ledger.Key, _ error) {

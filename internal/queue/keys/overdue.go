@@ -48,8 +48,8 @@ func nextInLine(p *ledger.Partition, key int64) (jobtable.Job, error) {
 	return first, nil
 }
 
-// firstOverdue returns the held job of a key that has been overdue longest. It drops the entries that an earlier release has
-// left.
+// firstOverdue returns the held job of a key that has been overdue longest. It drops stored entries that no longer match
+// their job.
 func firstOverdue(p *ledger.Partition, key int64) (_ jobtable.Job, ok bool, _ error) {
 	for {
 		entry, ok, err := p.Table.FirstOverdue(key)

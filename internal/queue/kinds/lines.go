@@ -10,7 +10,7 @@ import (
 )
 
 // A line is a range at the end of the index of ready jobs; see rules.LineOf. So lines need no keys of their own. A worker that names no
-// kinds, or a keeper of release 4, sees the jobs in lines as ready jobs that come last.
+// kinds sees the jobs in lines as ready jobs that come last.
 
 // Partition is what is kept in memory about a partition's lines. With the zero value, the next Sweep finds out whether there are any.
 type Partition struct {

@@ -10,7 +10,7 @@ import (
 )
 
 // A handler peeks at a message, and then saves a note that either takes the message or says that it came too late. If the job dies in
-// between, the message counts as the cause. The handler need not report that, and a handler of release 5 does not.
+// between, the message counts as the cause. The handler need not report that.
 
 // PeekMessage returns a copy of the oldest message in a box of the job. Errors: kafka.ErrLeaseLost, ErrClosed.
 func (l *Lease) PeekMessage(box string) (client.Arrival, error) {

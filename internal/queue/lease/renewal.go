@@ -15,7 +15,7 @@ func MaxRunTime(settings meta.Queue) time.Duration {
 	if settings.ExternalOnly || settings.MaxRunTime < 0 {
 		return max(settings.MaxRunTime, 0)
 	}
-	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // earlier versions have not stored it
+	return cmp.Or(settings.MaxRunTime, client.DefaultMaxRunTime) // stored settings may lack it
 }
 
 // renewal is what is known of the heartbeats and the progress of a Kafka client.

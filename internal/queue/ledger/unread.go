@@ -43,7 +43,7 @@ func MarkCovers(mark *jobtable.Arrival, b batch.Batch, offset int64) bool {
 	case b.Transactional():
 		return !HasOpenTxn(mark.OpenTxns, b.ProducerID(), offset)
 	}
-	// A copy without a producer epoch has been made by a keeper of release 5, so the record may have been in one of the transactions.
+	// A stored copy without a producer epoch does not say whether its record was in one of the transactions.
 	return offset < mark.End-mark.HeldBack || b.ProducerEpoch() != kafka.NoEpoch
 }
 

@@ -9,8 +9,7 @@ import (
 
 // The mail of a dead job is kept in case the job is revived, but the next job of its id may read it first. If the dead job died of a
 // message, the next job would die of it too, and so would each later job. So the dead job gets a note that names the fatal message, and
-// the message moves into that note once another job has the id. Until then the message stays in its box, where a keeper of release 5
-// finds it too.
+// the message moves into that note once another job has the id. Until then the message stays in its box.
 
 // NoteFatal records that a job has just died of the message with this number in a box, which its handler could not take.
 func NoteFatal(p *ledger.Partition, job *jobtable.Job, box string, number int64) error {
@@ -44,7 +43,7 @@ func (m *mailbox) setDeadUpTo(q *ledger.Queue, number int64) {
 
 // inherit passes a mailbox to a job that has just got its id, or got it back. The dead jobs of the id keep their fatal messages.
 // isUnexpected says that the new job is not a next round, a replacement or a start. Such a job can find mail only if an earlier job died,
-// and a keeper of release 5 did not record such deaths in the mailbox.
+// which a stored mailbox without DeadUpTo does not show.
 func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool) error {
 	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil

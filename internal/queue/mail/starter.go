@@ -163,7 +163,7 @@ func (s *Starter) start(id string) (*Pin, error) {
 		return nil, nil
 	}
 
-	// A keeper of release 5 may have run a job of the id since, and has left the due start.
+	// A stored due start may be stale, since a job of the id can have run after it.
 	open, openErr := s.ids.OpenHolder(id)
 	dead, deadErr := s.ids.DeadHolder(id)
 	m, err := find(s.queue, id)

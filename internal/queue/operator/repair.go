@@ -40,8 +40,7 @@ const (
 	RemoveSignal RepairKind = 3
 	// RemoveMessage takes an unread message out of its box.
 	RemoveMessage RepairKind = 4
-	// RetryStep gives new attempts to the step that a job has died of, and makes the job run. Release 5 lacks RetryStep and
-	// RewindWithoutSignals.
+	// RetryStep gives new attempts to the step that a job has died of, and makes the job run.
 	RetryStep RepairKind = 5
 	// RewindWithoutSignals is Rewind, and also removes the signals that the dropped calls have got.
 	RewindWithoutSignals RepairKind = 6

@@ -32,7 +32,7 @@ func IsPlain(rec *batch.Record) bool {
 }
 
 // JobOf returns the unclassified job that a record's headers describe. The error is for a header that cannot be used. With isOld,
-// an earlier version has written the record, so any integer is a valid due time.
+// the record was stored before the store's due epoch, so any integer is a valid due time.
 func JobOf(rec *batch.Record, isOld bool) (jobtable.Job, error) {
 	job := jobtable.Job{Offset: rec.Offset, State: jobtable.Unclassified, Since: rec.Timestamp}
 	if rec.HeaderCount() == 0 {

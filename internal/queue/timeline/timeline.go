@@ -18,8 +18,8 @@ import (
 // A job keeps its first events for good. Later events go into a ring of lastSlots slots, where they overwrite the oldest.
 const firstSlots, lastSlots = 50, 200
 
-// NextOrder returns the order for a job's next event or undo. The order is derived from the wall clock, so that it keeps rising even if a
-// keeper of release 4 has dropped totals.Order.
+// NextOrder returns the order for a job's next event or undo. The order is derived from the wall clock, so that it keeps rising even if
+// the stored totals lack Order.
 func NextOrder(q *ledger.Queue, totals *jobtable.NoteTotals) int64 {
 	totals.Order = max(totals.Order+1, min(q.Now.Wall, 1<<50)<<10)
 	return totals.Order

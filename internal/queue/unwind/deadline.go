@@ -30,7 +30,7 @@ func (u *Unwinder) CancelExpired(p *ledger.Partition) (worked bool, _ error) {
 		return false, err
 	}
 	totals, err := notes.TotalsOf(p, &job)
-	if totals.Deadline == 0 && job.IsOpen() { // a keeper of release 4 has dropped it, or this is another job
+	if totals.Deadline == 0 && job.IsOpen() { // the stored totals lack it, or this is another job
 		if rec, ok := p.KnownRecordAt(job.Offset); ok {
 			totals.Deadline, _ = rules.DeadlineOf(&rec.Record)
 		}

@@ -334,7 +334,7 @@ func isCancellable(job *jobtable.Job) bool {
 
 // complete removes an ending, adds the job's report again, and wakes the next job of its id. outcome is how the job has ended.
 func (u *Unwinder) complete(p *ledger.Partition, e *jobtable.Ending, outcome jobtable.Outcome) error {
-	if e.ID != "" { // a keeper of release 5 blocks the next job for any ending, even one that does not hold the id
+	if e.ID != "" { // the next job may be stored as suspended even if this ending does not hold the id
 		next, err := u.IDs.OpenHolder(e.ID)
 		if next.Partition != nil && next.Job.Is(jobtable.Suspended) {
 			_, err = u.Notes.Wake(next.Partition, next.Job)

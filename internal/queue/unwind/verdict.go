@@ -65,7 +65,7 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 
 // enforce gives a finished job an ending that carries out a verdict. end is zero while the job's report has yet to come.
 func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
-	// A keeper of release 5 knows no verdicts. With these values it runs all undos or none, and never one that has to be dropped.
+	// The stored ending can only say all undos or none, and has no outcome Succeeded. The verdict in the note has the exact facts.
 	e := jobtable.Ending{Offset: offset, ID: v.ID, Stage: jobtable.AwaitChildren, End: end}
 	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, this keeps it from holding the id
 	if end.Outcome == jobtable.Succeeded {
@@ -153,7 +153,7 @@ func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 }
 
 // verdictOfParent reconstructs the verdict for an orphan whose parent left none. A parent leaves none if it succeeded, if the queue had
-// no undos when it ended, or if release 5 ended it. If ok is false, the orphan needs no verdict.
+// no undos when it ended, or if its end is stored in the form without verdicts. If ok is false, the orphan needs no verdict.
 func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
 	above := u.queue.PartitionAt(&o.Link.Parent)
 	if above == nil {
@@ -180,7 +180,7 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 		// The parent was replaced while it was dead and had no undos. It stays dead, and never comes back.
 		return runAll, true, nil
 	case o.Parent.Is(jobtable.Cancelled) && !o.Parent.Is(jobtable.Removed):
-		// The parent only waits for its handler. If it has undos and yet no ending, release 5 has skipped them.
+		// The parent only waits for its handler. Stored with undos and yet no ending, it has skipped them.
 		totals, err := above.Table.NoteTotals(o.Parent.Offset)
 		if totals.Undos > 0 {
 			return skipped, true, err

@@ -115,7 +115,8 @@ func parseRunnel(text string) (made, known bool, err error) {
 
 // UnknownFormat is the error for a RUNNEL with this first line.
 func UnknownFormat(line string) error {
-	return fmt.Errorf("%w: the directory has format %q, this version reads %q and %q",
+	return fmt.Errorf("%w: the directory has format %q, this version reads %q and %q; "+
+		"use the newer Runnel that has written it, or restore a backup from before that",
 		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
 }
 

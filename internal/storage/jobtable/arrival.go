@@ -13,8 +13,8 @@ type Arrival struct {
 	From, To int64     // wall clock in ms between which the records arrived
 	OpenTxns []OpenTxn // their records are not covered, since they arrive with the commit
 	// HeldBack is the number of offsets before End that the keeper, on Kafka, could not copy yet because a transaction was open.
-	// The stored key subtracts them from End, so that a keeper of release 5 treats them as not covered: the copies of that
-	// release do not say which records were in a transaction.
+	// The stored key subtracts them from End. They are not covered in stored copies that do not say which records were in a
+	// transaction.
 	HeldBack int64
 }
 

@@ -22,17 +22,15 @@ const (
 	kindDeadID = 'd'
 	kindDelta  = 'y'
 
-	// These kinds are under AllPartitions too. Release 4 ignores them.
-	kindMailbox       = 'b'
-	kindBox           = 'c'
-	kindClosedMailbox = 'e'
-	kindSendKey       = 'k'
-	kindMessage       = 'm'
-	kindSendKeyAge    = 't'
-	kindUndoMark      = 'u'
-	kindEndingID      = 'w'
-
-	// These kinds are under AllPartitions too, and releases 4 and 5 ignore them. Package meta uses 'x'.
+	// These kinds are under AllPartitions too. Package meta uses 'x'.
+	kindMailbox        = 'b'
+	kindBox            = 'c'
+	kindClosedMailbox  = 'e'
+	kindSendKey        = 'k'
+	kindMessage        = 'm'
+	kindSendKeyAge     = 't'
+	kindUndoMark       = 'u'
+	kindEndingID       = 'w'
 	kindDueStart       = 'p'
 	kindStart          = 's'
 	kindDroppedMessage = 'z'
@@ -251,7 +249,7 @@ func decodeOwner(v []byte) (o Owner, err error) {
 		o.Time = r.number()
 		o.Attempts = int32(r.upTo(math.MaxInt32))
 	}
-	if len(r.rest) > 0 { // earlier versions did not store these fields
+	if len(r.rest) > 0 { // a stored owner may end before these fields
 		o.List = Index(r.upTo(int64(indexCount)))
 		o.Event = r.number()
 		r.require(o.List == AcceptedIDs || o.List == FreedIDs)
@@ -323,8 +321,8 @@ func decodeArrival(e Entry, v []byte) (Arrival, error) {
 	return a, nil
 }
 
-// A stored summary begins with a fixed part for the indexes up to this one. Release 3 has only that part, and the rest of the
-// summary is an extension.
+// A stored summary begins with a fixed part for the indexes up to this one. The rest is an extension, which a stored
+// summary may lack.
 const lastFixedIndex = FreedSlots
 
 // The flags of a summary's extension.

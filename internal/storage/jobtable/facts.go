@@ -1,6 +1,6 @@
 package jobtable
 
-// The notes of signals and children cannot get further fields in a way that release 4 would ignore. So further facts about a
+// The stored notes of signals and children have no room for further fields. So further facts about a
 // signal or a child are stored in a second note, of another kind and with the same name. These notes count towards no limit.
 
 // SignalFacts says what has become of a signal.
@@ -11,7 +11,7 @@ type SignalFacts struct {
 	JobID   string // for the log, once the job is gone
 }
 
-// SignalFacts returns the facts of a job's signal. A signal that release 4 has stored has none.
+// SignalFacts returns the facts of a job's signal. A stored signal may have none.
 func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
 	found, err = t.buffered.get(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
 		facts, err = decodeSignalFacts(name, value)

@@ -172,7 +172,7 @@ func (t *Table) readChunk(at Entry) ([]Ended, error) {
 }
 
 // readChunkWithRecordTimes returns the jobs of a chunk with RecordTime set. The record times are stored at the end of the chunk's
-// value in HistoryByAge, where release 4 ignores them.
+// value in HistoryByAge.
 func (t *Table) readChunkWithRecordTimes(time, number int64) ([]Ended, error) {
 	spans, err := t.readChunk(Entry{-time, number})
 	if err != nil {

@@ -234,8 +234,8 @@ func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
 	return id, found, err
 }
 
-// ownerAt returns the id of an entry, and the id's owner. ok is false if a later job has taken the id: earlier releases left the
-// old entry in place when that happened.
+// ownerAt returns the id of an entry, and the id's owner. ok is false if a later job has taken the id: a table can have such
+// entries from before its sharedIDsUntil.
 func (t *Table) ownerAt(list Index, e Entry) (id string, owner Owner, ok bool, err error) {
 	value, found, err := t.valueOf(list, e)
 	if !found {

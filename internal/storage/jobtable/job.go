@@ -92,7 +92,7 @@ const (
 	Undated
 
 	mixedAges  // the later jobs of the span have another Since than the first
-	keyIndexed // it is in the index ScheduledByKey, which the jobs of earlier versions are not
+	keyIndexed // it is in the index ScheduledByKey; see HasKeyIndex
 
 	// HasNotes says that the table may have notes of the job.
 	HasNotes

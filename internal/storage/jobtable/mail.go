@@ -15,7 +15,7 @@ type Mailbox struct {
 	Messages    int64
 	LastMessage int64 // the highest Message.Number so far
 
-	// A keeper of release 5 sets these back to 0.
+	// A stored mailbox may end before these fields.
 	DeadUpTo   int64 // the messages up to this number were sent to a job that is dead now
 	StartsFrom int64 // no message with a lower number has a MessageStart; a scan from there skips the tombstones
 }

@@ -14,7 +14,7 @@ func (k SendKey) key() string { return string(kindSendKey) + string(k[:]) }
 type Sent struct {
 	Time int64 // at which it came, in ms of the wall clock; not negative
 
-	// Release 5 leaves these at zero.
+	// A stored value may end before these fields.
 	Mailbox, Message int64 // their numbers
 	HasHadStart      bool  // it, or an earlier message with the key, has come with a MessageStart
 }

@@ -126,8 +126,8 @@ func (t *Topic) firstStartIn(from, to string) (s *MessageStart, err error) {
 	return s, nil
 }
 
-// RemoveStrayStarts checks the next start, and removes it if its message is gone. A keeper of release 5 leaves such starts
-// behind. Repeated calls check each start once in a process, and isChecked is false when none is left.
+// RemoveStrayStarts checks the next start, and removes it if its message is gone. A stored table may have such
+// starts. Repeated calls check each start once in a process, and isChecked is false when none is left.
 func (t *Topic) RemoveStrayStarts() (isChecked, isRemoved bool, _ error) {
 	end := prefixEnd(string(kindStart))
 	if t.startsCheckedTo == end {

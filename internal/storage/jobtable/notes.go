@@ -17,7 +17,6 @@ const (
 	// ChildNote holds a Child.
 	ChildNote NoteKind = 3
 
-	// Release 4 does not know the kinds from here on. It ignores such notes, and removes them together with the job's other notes.
 	signalFactsNote NoteKind = 4
 	childFactsNote  NoteKind = 5
 	successorNote   NoteKind = 6
@@ -34,7 +33,6 @@ const (
 	// job's place. See HandsOverUndos.
 	IndirectNote NoteKind = 12
 
-	// Release 5 does not know the kinds from here on, and treats them in the same way.
 	verdictNote NoteKind = 13
 	// UndoTokenNote has no value. It has the name of an UndoNote that came from a child or an earlier round, and says that a
 	// token was taken for that undo.
@@ -201,12 +199,12 @@ type NoteTotals struct {
 	Children, OpenChildren int64
 	Continued              int64 // how often it has begun a further round; see RoundUnit
 
-	// A keeper of release 4 resets the next three fields to 0.
+	// Stored totals may end before these fields.
 	Reached   int64 // the most calls that its handler had begun when it saved one
 	RevivedAt int64 // when it was last brought back from the dead
 	HurriedAt int64 // when its wait for a retry was last cut short, or it was brought back; each time is later than the last
 
-	// A keeper of release 4 drops the remaining fields; see recount.
+	// They may also end before these; see recount.
 	Order       int64 // of its last Event or Undo
 	Events      int64 // that have been given a slot
 	Undos       int64
@@ -239,8 +237,8 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 	return totals, found && err == nil, err
 }
 
-// recount restores Events, Undos and Indirect by counting the job's notes, since a keeper of release 4 may have dropped them from
-// the totals. Without them, a cancel would lose undos.
+// recount restores Events, Undos and Indirect by counting the job's notes, for stored totals that end before those
+// fields. Without them, a cancel would lose undos.
 func (t *Table) recount(offset int64, totals *NoteTotals) error {
 	counts := map[NoteKind]*int64{SlotNote: &totals.Events, UndoNote: &totals.Undos, IndirectNote: &totals.Indirect}
 	return t.ScanNotes(offset, Note{Kind: SlotNote}, IndirectNote, func(kind NoteKind, _, _ []byte) (more bool) {

@@ -44,9 +44,8 @@ func (t *Table) RemoveRoundNote(offset int64, totals *NoteTotals, kind NoteKind,
 	t.RemoveNote(offset, kind, totals.roundPrefix(kind)+name)
 }
 
-// RoundUnit is added to the stored count of a job's notes for each round. Earlier releases would deliver a later round with the value
-// of the first round. Because of RoundUnit they see far too many notes, and so run none of the job's steps. They also preserve the
-// round's number when they write the totals.
+// RoundUnit is added to the stored count of a job's notes for each round. So that one number holds both the round
+// and the count.
 const RoundUnit = 1 << 20
 
 // Round returns the current round of a job. Only a job whose NoteTotals.Continued is above 0 has one.

@@ -81,7 +81,7 @@ func (t *Table) AddOverdue(e OverdueEntry) {
 // RemoveOverdue undoes AddOverdue.
 func (t *Table) RemoveOverdue(e OverdueEntry) { t.deleteKey(e.key()) }
 
-// FirstOverdue returns the key's entry with the earliest time. The entry may be stale: a keeper of release 4 may have changed the job.
+// FirstOverdue returns the key's entry with the earliest time. A stored entry may no longer match its job.
 func (t *Table) FirstOverdue(key int64) (_ OverdueEntry, ok bool, err error) {
 	if t.lacksOverdue {
 		return OverdueEntry{}, false, nil

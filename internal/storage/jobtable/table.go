@@ -20,7 +20,7 @@ type Table struct {
 	tail       Job   // the current state of the span that Append has added last
 	// unindexedFrom is the offset at which IndexKeys continues, or allIndexed.
 	unindexedFrom int64
-	// sharedIDsUntil is the wall-clock time of the last commit by an earlier version, or 0. An entry of AcceptedIDs up to that
+	// sharedIDsUntil is the wall-clock time of the last commit of a summary without an extension, or 0. An entry of AcceptedIDs up to that
 	// time may have lost its id to a later job.
 	sharedIDsUntil int64
 
@@ -302,7 +302,7 @@ func (t *Table) IsCleared() bool { return t.draft.cleared }
 
 const allIndexed = -1
 
-// HasKeyIndex reports whether the index ScheduledByKey is complete. In a table from an earlier version it is incomplete until
+// HasKeyIndex reports whether the index ScheduledByKey is complete. In a table that was stored without it, it is incomplete until
 // IndexKeys has gone through all jobs.
 func (t *Table) HasKeyIndex() bool {
 	if t.Spans(Scheduled.Index()) == t.Spans(ScheduledByKey) {

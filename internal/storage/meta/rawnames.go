@@ -6,7 +6,7 @@ import (
 )
 
 // rawNames holds the exact bytes of an object's strings that are not UTF-8, by JSON field name. JSON cannot represent
-// such strings. The fields themselves stay, with U+FFFD for invalid bytes, so that older versions can read the object.
+// such strings. The fields themselves have U+FFFD for invalid bytes.
 type rawNames struct {
 	Raw map[string][]byte `json:"raw,omitempty"`
 }

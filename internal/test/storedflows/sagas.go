@@ -85,7 +85,7 @@ func (p *program) signal(id string) {
 	kit.Check(p, job.Signal(p.Context(), p.flows, id, "go", ""))
 }
 
-// FillSagas is Fill for what release 5 lacks: a job that has continued, with a dead indirect descendant; a child with the verdict
+// FillSagas is Fill for further stored forms: a job that has continued, with a dead indirect descendant; a child with the verdict
 // of its cancelled parent; a message that stays with a dead job; one with a start; and the key of a dropped one.
 func FillSagas(t *testing.T, c stream.Client) {
 	p, stop := start(t, c, true)

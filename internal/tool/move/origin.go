@@ -48,7 +48,7 @@ func (r *run) findQueueTopics(ctx context.Context, snapshot Snapshot, topics []*
 }
 
 // lacksOrigins reports whether a record that the source still has was copied without the origin that it needs. That happens if the run
-// that copied it knew of no queue, skipped the queues or was of an earlier release.
+// that copied it knew of no queue, skipped the queues, or wrote a journal without origins.
 func (p *partition) lacksOrigins() bool {
 	return p.topic.needsOrigins && slices.ContainsFunc(p.chunks, func(c placedSpan) bool {
 		return !c.hasOrigins && c.shifts(p.source.Start)

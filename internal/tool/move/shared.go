@@ -70,7 +70,7 @@ const (
 	// cronProducerPrefix plus the name of a job of cron.Run is the name of that job's producer.
 	cronProducerPrefix = "cron."
 	// openTxnPatience is how long to wait for an open transaction. It outlasts the transaction of a relay or a scheduler that has
-	// died, which times out after 60 s in earlier releases.
+	// died, which may be stored with a timeout of 60 s.
 	openTxnPatience = 2 * time.Minute
 )
 
@@ -108,7 +108,7 @@ type sharedTopic struct {
 	*sharing
 	tp       stream.TopicPartition
 	targetID [16]byte
-	// isStaged says that an earlier release has begun to copy the topic as an ordinary topic, and has turned its compaction off.
+	// isStaged says that the journal has a copy of the topic as an ordinary topic, whose compaction is turned off.
 	isStaged bool
 	// rehearsed are the names that an earlier switch has added. Compaction may since have removed the records that show that they
 	// belong to this source.
@@ -126,8 +126,7 @@ type keyedRecord struct {
 	headers []kafka.Header
 }
 
-// journalName returns the name under which the journal records that this source's records were added. Earlier releases take that name
-// for a topic that they do not move. A new kind of entry would instead lock them out of the cluster.
+// journalName returns the name under which the journal records that this source's records were added.
 func (t *sharedTopic) journalName() string { return fmt.Sprintf("%s/%x", t.Name, t.ID) }
 
 // noteSharedLeftOut sends a note for each shared topic that neither this switch nor an earlier switch moves.
@@ -210,7 +209,7 @@ func (r *run) inspectOneShared(ctx context.Context, t *sharedTopic, startsOver b
 	}
 	t.targetID = info.ID
 
-	for _, name := range []string{t.journalName(), t.Name} { // an earlier release has claimed the topic itself
+	for _, name := range []string{t.journalName(), t.Name} { // a stored journal may have claimed the topic itself
 		switch state := r.journal.topics[name]; {
 		case state == nil || state.targetID != info.ID || state.sourceID != t.ID:
 		case !state.switched:

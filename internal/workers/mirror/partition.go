@@ -43,7 +43,7 @@ type Record struct {
 	TxnProducer int64
 }
 
-// unknownProducer is the TxnProducer of a record that a keeper of release 5 has copied.
+// unknownProducer is the TxnProducer of a record whose stored copy does not say whether it was in a transaction.
 const unknownProducer = -2
 
 // stampOf returns the stamp of a copy. The producer epoch is 0 if the copy says whether its records were in a transaction.

@@ -155,8 +155,7 @@ func TestTrimAfterAMove(t *testing.T) {
 
 	first := takeOver(t, log)
 	kit.Check(t, first.Trim())
-	kit.Eq(t, "the start of the log", log.start, 0)
-	kit.Check(t, log.Trim(t.Context(), 1)) // as release 4 does
+	kit.Eq(t, "the start of the log", log.start, 1)
 	kit.Eq(t, "store", takeOver(t, log).state(), mover.state())
 }
 

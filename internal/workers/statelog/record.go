@@ -47,8 +47,7 @@ const (
 	kindBegin   kind = 5 // of a rewrite
 	kindPiece   kind = 6
 	kindEnd     kind = 7
-	// Release 4 knows no further kind. So a key stores these as kindChanges, and has their real numbers in a field that release 4
-	// does not read.
+	// A key stores these as kindChanges, and has their real numbers among its laterFields.
 	kindExtractBegin kind = 8
 	kindExtractEnd   kind = 9
 )
@@ -110,7 +109,7 @@ func headerOf(r *stream.Record) (h header, err error) {
 		return header{}, nil
 	}
 	if rest[0] != format {
-		return header{}, fmt.Errorf("%w: offset %d has the format %d of a later Runnel, and this program reads %d",
+		return header{}, fmt.Errorf("%w: offset %d has the format %d of a later Runnel, and this program reads %d; upgrade it",
 			kafka.ErrUnsupported, r.Offset, rest[0], format)
 	}
 	rest = rest[1:]

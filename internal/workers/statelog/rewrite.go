@@ -111,7 +111,7 @@ func (w *Writer) appendPieces(needed meta.NeededRecords) (size int64, err error)
 // error does not stop the writer.
 func (w *Writer) Trim() error {
 	before := w.base().offset
-	if before <= 1 { // release 4 cannot read the rewrite of a move without the claim before it
+	if before == 0 {
 		return nil
 	}
 	return w.log.Trim(w.ctx, before)
