@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -119,6 +121,25 @@ func TestReplicasOfANewTopic(t *testing.T) {
 			})
 		})
 	}
+}
+
+// On a stock cluster, the topics of queues, processors, schedulers and the outbox are replicated.
+func TestTopicsOfFeaturesAreReplicated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		seeds, dial := replicaCase{}.start(t)
+		c := connect(t, seeds, cluster.Options{Dial: dial, FullQueues: true, CacheDir: t.TempDir()})
+		startFeatures(t, c, slog.New(slog.DiscardHandler))
+		kit.Check(t, kit.Must(job.Open(t.Context(), c, job.Config{Name: "q"}))(t).Close(t.Context()))
+
+		want := map[string]string{}
+		for _, topic := range []string{
+			"q", "_runnel.q.state", "_runnel.q.calls", "_runnel.q.replies", processorTopic, "p.dead", "p.late",
+			schedulerTopic, outboxTopic, sequenceStore.Topic,
+		} {
+			want[topic] = "3/2"
+		}
+		kit.Eq(t, "replication", replicationOf(t, seeds, dial), want)
+	})
 }
 
 // On a stock cluster, the topics of users, of Runnel itself and of the move are all replicated.

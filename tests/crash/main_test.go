@@ -2,6 +2,7 @@ package crash
 
 import (
 	"flag"
+	"log/slog"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -57,6 +58,8 @@ func TestMain(m *testing.M) {
 	if env := os.Getenv(bankChildEnv); env != "" {
 		runAsChild(env, BankWorkload)
 	}
+	// The faults that these tests cause would fill the output with the engines' warnings.
+	slog.SetDefault(slog.New(slog.DiscardHandler))
 	// Campaigns make small allocations from many distinct stacks. The heap profile's table of stacks grows without bound,
 	// and every garbage collection walks it. With a heap of a few MB there would be a hundred collections a second.
 	runtime.MemProfileRate = 0
