@@ -154,21 +154,17 @@ func (m *rebalancingMember) Commit(ctx context.Context, offsets stream.Offsets) 
 	return m.Member.Commit(ctx, offsets)
 }
 
-// oldCluster tells the queue's group only what release 5 does: the numbers of an offer, and the report at the topic of calls.
-type oldCluster struct{ elected.Cluster }
+// silentCluster drops the reports that a keeper commits at the topics of jobs.
+type silentCluster struct{ elected.Cluster }
 
-type oldMember struct{ elected.Member }
+type silentMember struct{ elected.Member }
 
-func (c oldCluster) NewMember(group string, sessionTimeout time.Duration) (elected.Member, error) {
+func (c silentCluster) NewMember(group string, sessionTimeout time.Duration) (elected.Member, error) {
 	m, err := c.Cluster.NewMember(group, sessionTimeout)
-	return oldMember{m}, err
+	return silentMember{m}, err
 }
 
-func (m oldMember) Join(ctx context.Context, offer []byte, choose func([][]byte) int) (bool, error) {
-	return m.Member.Join(ctx, offer[:7*8], choose)
-}
-
-func (m oldMember) Commit(ctx context.Context, offsets stream.Offsets) error {
+func (m silentMember) Commit(ctx context.Context, offsets stream.Offsets) error {
 	for tp := range offsets {
 		if elected.QueueOfTopic(tp.Topic) == "" {
 			return nil
@@ -278,7 +274,7 @@ var hiddenQueueScenarios = map[string]func(s *sharedTopic){
 		s.produceOld()
 		s.wantDeleted("after its group has expired")
 	},
-	"a queue that has left the topic holds nothing back, until a rollback": func(s *sharedTopic) {
+	"a queue that has left the topic holds nothing back": func(s *sharedTopic) {
 		kit.Check(s, s.openTheirs(s.jobs, s.elsewhere).Close())
 		s.produceOld()
 		s.openMine()
@@ -291,14 +287,6 @@ var hiddenQueueScenarios = map[string]func(s *sharedTopic){
 		kit.Check(s, theirs.Close())
 		s.produceOld()
 		s.wantDeleted("while it is down")
-
-		s.wrapTheirs = func(c elected.Cluster) elected.Cluster { return oldCluster{c} }
-		theirs = s.openTheirs(s.jobs)
-		s.awaitStable()
-		s.awaitRounds()
-		kit.Check(s, theirs.Close())
-		s.produceOld()
-		s.wantKept("after an earlier release has run it")
 	},
 	"a queue that has never shown its topics is forgotten with its group": func(s *sharedTopic) {
 		kit.Check(s, s.openTheirs(s.elsewhere).Close())
@@ -315,20 +303,6 @@ var hiddenQueueScenarios = map[string]func(s *sharedTopic){
 		s.produceOld()
 		s.openMine()
 		s.wantDeleted("as without that right")
-	},
-	"a queue of an earlier release may need any topic": func(s *sharedTopic) {
-		s.wrapTheirs = func(c elected.Cluster) elected.Cluster { return oldCluster{c} }
-		kit.Check(s, s.openTheirs(s.elsewhere).Close())
-		s.produceOld()
-		s.openMine()
-		s.wantKept("while the earlier release is down")
-		earlier := s.openTheirs(s.elsewhere)
-		s.wantKept("while it runs")
-		s.wrapTheirs = nil
-		s.openTheirs(s.elsewhere)
-		s.wantKept("during the deploy")
-		kit.Check(s, earlier.Close())
-		s.wantDeleted("after the deploy")
 	},
 	"nothing is deleted while a lookup fails": func(s *sharedTopic) {
 		s.openTheirs(s.elsewhere)
@@ -401,7 +375,7 @@ func TestHiddenQueueThatIsDeletedLate(t *testing.T) {
 		s.produceOld()
 		s.wantKept("after the group has gone")
 
-		s.wrapTheirs = func(c elected.Cluster) elected.Cluster { return oldCluster{c} } // only its membership shows that it runs
+		s.wrapTheirs = func(c elected.Cluster) elected.Cluster { return silentCluster{c} } // only its membership shows that it runs
 		theirs = s.openTheirs(s.jobs)
 		s.awaitStable()
 		s.wantKept("while it runs again")

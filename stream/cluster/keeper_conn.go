@@ -39,7 +39,7 @@ type keeperConn struct {
 	address  string
 	clientID string
 	// The handshake sets these.
-	version         int16
+	serverVersion   int16 // of the calls
 	maxRequestBytes int
 }
 
@@ -47,7 +47,7 @@ type keeperConn struct {
 func (k *keeperConn) frame(id int32, kind byte, body []byte) []byte {
 	frame := make([]byte, 4, 16+len(k.clientID)+len(body))
 	frame = kbin.AppendInt16(frame, keeper.APIKey)
-	frame = kbin.AppendInt16(frame, k.version)
+	frame = kbin.AppendInt16(frame, min(k.serverVersion, keeper.Version)) // a ping must be in the server's range
 	frame = kbin.AppendInt32(frame, id)
 	frame = kbin.AppendString(frame, k.clientID)
 	frame = append(append(frame, kind), body...)
@@ -126,6 +126,9 @@ func (k *keeperConn) writeFrames() {
 }
 
 func (k *keeperConn) SendCall(ctx context.Context, id int32, request []byte) error {
+	if err := keeper.CheckVersion(k.serverVersion, keeper.Version); err != nil {
+		return err
+	}
 	frame := k.frame(id, keeper.RequestCall, request)
 	if len(frame)-4 > k.maxRequestBytes {
 		return fmt.Errorf("%w: the call has %d bytes, and the server's MaxRequestBytes is %d", kafka.ErrRecordTooLarge,

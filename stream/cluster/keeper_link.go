@@ -204,9 +204,10 @@ func withKafkaPort(seed string) string {
 	return net.JoinHostPort(strings.Trim(seed, "[]"), "9092")
 }
 
-// shakeHands agrees on a version, logs in unless the mechanism is nil, and asks for the server's limit.
+// shakeHands asks for the server's version, logs in unless the mechanism is nil, and asks for the server's limit. It succeeds with a
+// server of any version, since producers and consumers need the connection too.
 func (k *keeperConn) shakeHands(ctx context.Context, address string, mechanism sasl.Mechanism) error {
-	if err := k.chooseVersion(); errors.Is(err, kafka.ErrUnsupported) {
+	if err := k.askVersion(); errors.Is(err, kafka.ErrUnsupported) {
 		return err
 	} else if err != nil {
 		return fmt.Errorf("%w (check that Options.TLS fits the listener)", err)
@@ -250,7 +251,7 @@ func (k *keeperConn) exchange(req kmsg.Request, resp kmsg.Response) error {
 
 var errNoQueueCalls = fmt.Errorf("%w: the server does not run full queues", kafka.ErrUnsupported)
 
-func (k *keeperConn) chooseVersion() (err error) {
+func (k *keeperConn) askVersion() error {
 	var resp kmsg.ApiVersionsResponse
 	req := kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: keeper.Software, ClientSoftwareVersion: "1"}
 	if err := k.exchange(&req, &resp); err != nil && resp.ErrorCode == 0 {
@@ -260,8 +261,8 @@ func (k *keeperConn) chooseVersion() (err error) {
 	if i < 0 {
 		return errNoQueueCalls
 	}
-	k.version, err = keeper.SharedVersion(resp.ApiKeys[i].MinVersion, resp.ApiKeys[i].MaxVersion)
-	return err
+	k.serverVersion = resp.ApiKeys[i].MaxVersion
+	return nil
 }
 
 // logIn exchanges tokens until the mechanism is satisfied. With SCRAM, that includes the server's proof.

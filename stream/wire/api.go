@@ -90,7 +90,7 @@ func (c *conn) apiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsR
 	}
 	if req.ClientSoftwareName == keeper.Software { // other clients may not cope with a key that Kafka does not have
 		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
-			ApiKey: keeper.APIKey, MinVersion: keeper.OldestVersion, MaxVersion: keeper.NewestVersion,
+			ApiKey: keeper.APIKey, MinVersion: keeper.FirstVersion, MaxVersion: keeper.Version,
 		})
 	}
 	resp.FinalizedFeaturesEpoch = 1

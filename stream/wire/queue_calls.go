@@ -16,10 +16,11 @@ import (
 // in the order in which the calls end.
 type queueCalls struct {
 	*conn
-	responses chan callResponse
-	callee    keeper.Callee
-	calls     sync.WaitGroup
-	shownLife time.Time
+	responses  chan callResponse
+	callee     keeper.Callee
+	calls      sync.WaitGroup
+	shownLife  time.Time
+	hasRefused bool // a call of another version
 }
 
 type callResponse struct {
@@ -38,7 +39,7 @@ var errMixedRequests = errors.New("the connection carries the calls of queues, a
 
 // queueCall handles a request with keeper.APIKey, which is Runnel's own and carries the calls of full queues.
 func (c *conn) queueCall(h header, body []byte) error {
-	if len(body) == 0 || h.version < keeper.OldestVersion || h.version > keeper.NewestVersion {
+	if len(body) == 0 {
 		return errors.New("not supported")
 	}
 	if c.queueCalls == nil {
@@ -53,7 +54,11 @@ func (c *conn) queueCall(h header, body []byte) error {
 	q := c.queueCalls
 	switch body[0] {
 	case keeper.RequestCall:
-		q.start(h.id, body[1:])
+		if err := keeper.CheckVersion(keeper.Version, h.version); err != nil {
+			q.refuse(h.id, err)
+		} else {
+			q.start(h.id, body[1:])
+		}
 	case keeper.RequestCancel:
 		q.callee.Cancel(int64(h.id))
 	case keeper.RequestPing:
@@ -62,6 +67,15 @@ func (c *conn) queueCall(h header, body []byte) error {
 		return errors.New("not supported")
 	}
 	return nil
+}
+
+// refuse answers a call of another version, and logs the first one of the connection.
+func (q *queueCalls) refuse(id int32, err error) {
+	if !q.hasRefused {
+		q.hasRefused = true
+		q.warn("refusing the calls of a queue's client", "client", q.clientID, "remote", q.clientHost, "error", err)
+	}
+	q.responses <- callResponse{id: id, status: keeper.ResponseReply, reply: keeper.Refusal(err)}
 }
 
 func (q *queueCalls) pong(id int32) callResponse {

@@ -27,6 +27,7 @@ type caller struct {
 	*site
 	*keeper.Caller
 	established chan struct{}
+	refusal     error // of keeper.CheckVersion; it is set before established is closed
 	sendNow     chan struct{}
 	silence     *time.Timer // runs during receive
 	isSlow      atomic.Bool // the present fetch has reported its progress
@@ -75,7 +76,7 @@ func (c *caller) run(producer stream.Producer, onEstablished func()) error {
 	}
 	defer replies.fetcher.Close()
 
-	c.post(hello(0, c.ClientID))
+	c.post(hello(0, c.version(), c.ClientID))
 	var sending sync.WaitGroup
 	sending.Go(func() { c.Fail(c.send(producer)) })
 	c.Fail(c.receive(replies, onEstablished))
@@ -179,9 +180,8 @@ func (c *caller) handleData(next packet, onEstablished func()) error {
 	for _, m := range messages {
 		switch {
 		case m.kind == messageHello && !chans.IsClosed(c.established):
-			if _, err := readHello(m.body); err != nil {
-				return err
-			}
+			version, _ := readHello(m.body)
+			c.refusal = keeper.CheckVersion(version, c.version())
 			c.term = m.id
 			close(c.established)
 			onEstablished()
@@ -193,7 +193,11 @@ func (c *caller) handleData(next packet, onEstablished func()) error {
 	return err
 }
 
+// SendCall sends nothing to a keeper of another version. The connection stays open, to learn of the next keeper.
 func (c *caller) SendCall(_ context.Context, id int32, request []byte) error {
+	if c.refusal != nil {
+		return c.refusal
+	}
 	c.post(message{messageCall, int64(id), request})
 	return nil
 }

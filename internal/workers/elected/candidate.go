@@ -2,11 +2,8 @@ package elected
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -42,7 +39,7 @@ type candidate struct {
 	member       Member
 	joins        uint32
 	share        share
-	wasWorker    bool  // at its last offer
+	offered      offer // the last one
 	term         *term // nil: none
 	termBegan    time.Time
 	termEnded    time.Time
@@ -112,7 +109,9 @@ func (c *candidate) runGeneration() error {
 	if c.joins == 0 && c.term != nil { // even a keeper that leaves at once must have been a member, for publishReport
 		joining = c.lasting
 	}
-	isChosen, err := c.member.Join(joining, c.offer(), choose)
+	c.joins++
+	c.offered = c.offer()
+	isChosen, err := c.member.Join(joining, c.offered.encode(), choose)
 	c.share.noteElection(isChosen && err == nil)
 	switch {
 	case err != nil:
@@ -146,64 +145,33 @@ func (c *candidate) runGeneration() error {
 
 // wantsElection reports whether a new election might choose differently than when this instance joined.
 func (c *candidate) wantsElection(joined time.Time) bool {
-	if _, isWorker := c.link.role(); isWorker != c.wasWorker || c.hasOutdatedFailures() {
+	if _, isWorker := c.link.role(); isWorker != c.offered.isWorker || c.hasOutdatedFailures() {
+		return true
+	}
+	if c.offered.isWorker && !c.offered.isFit && c.link.isRefused() {
 		return true
 	}
 	isSettled := c.term.isServing() && time.Since(joined) > c.link.slowed(settleTime)
 	return isSettled && !c.link.KeepsQueues && c.share.tryOffer()
 }
 
-// offer returns this instance's bid in the election. Offers are compared as bytes, and the greatest wins. So a group leader of
-// any release can choose, as long as the first fields keep their places. The instance's topics come after these fields, for the
-// keepers of other queues.
-func (c *candidate) offer() []byte {
-	isOpen, isWorker := c.link.role()
-	c.wasWorker = isWorker
-	var incumbency uint64
+// offer returns this instance's bid in the election.
+func (c *candidate) offer() offer {
+	l := c.link
+	o := offer{
+		version: l.version(), failedTerms: c.failedTerms, otherQueues: c.share.others(), isShared: c.share.isOffered,
+		since: c.since, joins: c.joins, topics: l.openTopics(),
+	}
+	o.isOpen, o.isWorker = l.role()
 	switch {
 	case c.term.isServing():
-		incumbency = 2 + uint64(c.term.claim.Number)
+		o.incumbency = 2 + uint64(c.term.claim.Number)
 	case c.term != nil && c.failedTerms == 0:
-		incumbency = 1
+		o.incumbency = 1
 	}
-	// Release 4 offers at most 1 here, and release 5 at most 3. Each would mishandle what later workflows do, so a later worker
-	// is preferred.
-	fitness := oneIf(isOpen)
-	switch {
-	case isWorker && (incumbency > 0 || c.failedTerms == 0):
-		fitness = 4 // a program that only enqueues may be small, or about to exit
-	case isOpen && incumbency > 0:
-		fitness = 2
-	}
-	if c.share.isOffered {
-		incumbency = 0
-	}
-	reliability := uint64(math.MaxInt32 - c.failedTerms)
-	leisure := 2*(math.MaxInt32-c.share.others()) + oneIf(c.share.isOffered)
-	youth := uint64(c.since.UnixNano()) // in a rolling deploy, the youngest instance stays
-	c.joins++                           // the group chooses anew only if an offer has changed
-
-	var offer []byte
-	for _, field := range []uint64{fitness, incumbency, reliability, oneIf(isWorker), leisure, youth, uint64(c.joins)} {
-		offer = binary.BigEndian.AppendUint64(offer, field)
-	}
-	return appendOfferedTopics(offer, c.link.openTopics())
-}
-
-func oneIf(condition bool) uint64 {
-	if condition {
-		return 1
-	}
-	return 0
-}
-
-func choose(offers [][]byte) (best int) {
-	for i, offer := range offers {
-		if slices.Compare(offer, offers[best]) > 0 {
-			best = i
-		}
-	}
-	return best
+	// After a failed term a worker leaves the queue to others, unless it could then run no job.
+	o.isFit = o.incumbency > 0 || c.failedTerms == 0 || (o.isWorker && l.isRefused())
+	return o
 }
 
 func (c *candidate) beginTerm() {

@@ -7,7 +7,7 @@
 //	worker ----> caller ----> _runnel.<queue>.calls ----> server ----> _runnel.<queue>.replies ----> caller
 //
 // Queues belongs to a client, and has a link for each queue in use (link.go). A link is a candidate in the Kafka group of the
-// queue's name (candidate.go). The candidate that the group chooses begins a term (term.go): it fills a cache from the state
+// queue's name (candidate.go). The candidate with the best offer (offer.go) begins a term (term.go): it fills a cache from the state
 // topic, claims that topic, and serves until another instance claims it. The cache is an engine without topics (cache.go). Calls
 // and replies travel on connections, which are sequences of records (packet.go). The keeper's own calls bypass the topics. A
 // client that calls a queue which is open nowhere becomes a candidate too, called a stand-in.
@@ -25,6 +25,7 @@
 //   - A keeper reads only the calls written after its claim. So at most one keeper accepts a connection, and runs a call on it.
 //   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew. Only its first
 //     term can begin before the election.
+//   - A keeper is newer than an instance that has the queue open only if it runs jobs, or that instance has failed as the keeper.
 //   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
 //
 // Not guaranteed: a record behind an open transaction is copied only when that has ended, so lookups wait for it.

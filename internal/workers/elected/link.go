@@ -264,6 +264,13 @@ func (l *link) role() (isOpen, isWorker bool) {
 	return l.mu.open > 0, l.mu.isWorker
 }
 
+// isRefused reports whether the client is connected to a keeper of another version.
+func (l *link) isRefused() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.caller.isOpen() && l.mu.caller.refusal != nil
+}
+
 // openTopics returns the topics with which the client has opened the queue.
 func (l *link) openTopics() []string {
 	l.mu.Lock()

@@ -1,12 +1,14 @@
 package elected
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -30,6 +32,7 @@ type Tuning struct {
 	Slowdown     int              // multiplies the intervals below, and those of keeper.NewFedServer; up to 180
 	RewriteBytes int64            // see statelog.NewWriter
 	KeepsQueues  bool             // the client gives no queue to one that has fewer
+	Version      int16            // replaces keeper.Version in handshakes and elections
 	// DeletionInterval replaces the minute before a term first deletes old records, and the hour between later attempts.
 	DeletionInterval time.Duration
 	// MinGroupRetention replaces the 23 hours within which a hidden queue whose group is gone counts as deleted.
@@ -56,6 +59,8 @@ const (
 const defaultRewriteBytes = 16 << 20
 
 func (t Tuning) slowed(d time.Duration) time.Duration { return d * time.Duration(max(t.Slowdown, 1)) }
+
+func (t Tuning) version() int16 { return cmp.Or(t.Version, keeper.Version) }
 
 // Apply installs the tuning in a *cluster.Options. The client then treats any server as Kafka, even a Runnel server.
 func (t Tuning) Apply(options hidden.Holder[*Tuning]) { *hidden.Of(options) = &t }

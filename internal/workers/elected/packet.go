@@ -23,7 +23,7 @@ const (
 	// A new keeper sends this to all partitions, with its term as the number. It closes all other connections.
 	packetAnnounce byte = 3
 
-	messageHello  byte = 1 // the oldest and the newest version of the calls as i16, and the client's id; the keeper's id is its term
+	messageHello  byte = 1 // keeper.FirstVersion and the sender's version as i16, and the client's id; the keeper's id is its term
 	messagePing   byte = 2
 	messageCall   byte = 3 // or its reply
 	messageCancel byte = 4
@@ -78,20 +78,19 @@ type message struct {
 	body []byte
 }
 
-func hello(id int64, clientID string) message {
-	body := binary.BigEndian.AppendUint16(nil, uint16(keeper.OldestVersion))
-	body = binary.BigEndian.AppendUint16(body, uint16(keeper.NewestVersion))
+func hello(id int64, version int16, clientID string) message {
+	body := binary.BigEndian.AppendUint16(nil, uint16(keeper.FirstVersion))
+	body = binary.BigEndian.AppendUint16(body, uint16(version))
 	return message{messageHello, id, append(body, clientID...)}
 }
 
-// readHello returns kafka.ErrUnsupported unless both ends share a version.
-func readHello(body []byte) (clientID string, err error) {
+// readHello returns the version 0, which no peer has, for a message that is too short.
+func readHello(body []byte) (version int16, clientID string) {
 	const versionBytes, maxClientID = 4, 255
 	if len(body) < versionBytes {
-		return "", errors.New("the first message of a connection is incomplete")
+		return 0, ""
 	}
-	_, err = keeper.SharedVersion(int16(binary.BigEndian.Uint16(body)), int16(binary.BigEndian.Uint16(body[2:])))
-	return string(body[versionBytes:min(len(body), versionBytes+maxClientID)]), err
+	return int16(binary.BigEndian.Uint16(body[2:])), string(body[versionBytes:min(len(body), versionBytes+maxClientID)])
 }
 
 // outStream collects messages.

@@ -3,24 +3,23 @@ package elected
 import (
 	"bytes"
 	"encoding/hex"
-	"errors"
 	"slices"
 	"testing"
 
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// Instances of two releases work together during a deploy.
+// Instances of any two versions can connect, and learn each other's version.
 func TestPacketsKeepTheirBytes(t *testing.T) {
 	out := outStream{next: 3}
 	out.add(message{messageCall, 4, []byte("c")})
 	kit.Eq(t, "bytes", hex.EncodeToString(out.take(7<<connPartitionShift | 2)[0].record("", 0).Value),
 		"01"+"0007000000000002"+"0000000000000003"+"03"+"0000000000000004"+"00000001"+"63")
 
-	kit.Eq(t, "a peer that also has later versions", kit.Must(readHello([]byte("\x00\x01\x00\x63id")))(t), "id")
-	_, err := readHello([]byte("\x00\x62\x00\x63id"))
-	kit.Eq(t, "one that has only those is refused", errors.Is(err, kafka.ErrUnsupported), true)
+	kit.Eq(t, "hello", string(hello(0, 7, "id").body), "\x00\x01\x00\x07id")
+	version, clientID := readHello([]byte("\x00\x01\x00\x63id"))
+	kit.Eq(t, "version", version, 0x63)
+	kit.Eq(t, "client", clientID, "id")
 }
 
 func TestLostAndRepeatedPackets(t *testing.T) {
@@ -38,7 +37,7 @@ func TestLostAndRepeatedPackets(t *testing.T) {
 // However a stream is cut, its messages and its rest are the stream.
 func FuzzPackets(f *testing.F) {
 	var sample outStream
-	sample.add(hello(0, "id"))
+	sample.add(hello(0, 2, "id"))
 	sample.add(message{messageCall, 1, []byte("call")})
 	f.Add(sample.unsent, uint8(4))
 	f.Fuzz(func(t *testing.T, data []byte, size uint8) {

@@ -2,7 +2,6 @@ package elected
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strconv"
@@ -154,32 +153,4 @@ func (c *candidate) publishAtTopics(ctx context.Context, r report, topics []stri
 		offsets[firstOf(topic)] = at
 	}
 	return c.member.Commit(ctx, offsets)
-}
-
-// offerFieldBytes is the length of the numbers of an offer. In release 4 and release 5, nothing follows them.
-const offerFieldBytes = 7 * 8
-
-// appendOfferedTopics ends an offer with the topics that the instance has opened the queue with. A client that may describe the group
-// sees offers, so they can show that a queue does not work on a topic, which no offset can.
-func appendOfferedTopics(offer []byte, topics []string) []byte {
-	list := newReport(topics, nil)
-	offer = binary.BigEndian.AppendUint16(offer, uint16(len(list)))
-	return append(offer, list...)
-}
-
-// offeredTopics returns the topics of an offer, or anyTopic for the offer of an earlier release. It returns "" for a stand-in,
-// and during a rebalance, when Kafka shows no offers.
-func offeredTopics(offer []byte) report {
-	if len(offer) == 0 {
-		return ""
-	}
-	const start = offerFieldBytes + 2
-	if len(offer) < start {
-		return anyTopic
-	}
-	end := start + int(binary.BigEndian.Uint16(offer[offerFieldBytes:]))
-	if len(offer) < end {
-		return anyTopic
-	}
-	return report(offer[start:end])
 }

@@ -19,7 +19,7 @@ func TestLongReports(t *testing.T) {
 // What another client has put into a group causes no panic, and an offer returns its topics.
 func FuzzReports(f *testing.F) {
 	f.Add([]byte("jobs,jobs@01:5"), "jobs")
-	f.Add(appendOfferedTopics(make([]byte, offerFieldBytes), []string{"jobs"}), "jobs@01")
+	f.Add(offer{topics: []string{"jobs"}}.encode(), "jobs@01")
 	f.Fuzz(func(t *testing.T, data []byte, topic string) {
 		offeredTopics(data).lists(topic)
 		Group{Metadata: map[stream.TopicPartition]string{firstOf(topic): reportPrefix + string(data)}}.reportAt(topic)
@@ -27,7 +27,7 @@ func FuzzReports(f *testing.F) {
 			kit.Eq(t, "the end is an offset", end >= 0, true)
 		}
 		topics := []string{topic}
-		offer := appendOfferedTopics(make([]byte, offerFieldBytes), topics)
-		kit.Eq(t, "topics", offeredTopics(append(offer, data...)), newReport(topics, nil))
+		encoded := offer{topics: topics}.encode()
+		kit.Eq(t, "topics", offeredTopics(append(encoded, data...)), newReport(topics, nil))
 	})
 }

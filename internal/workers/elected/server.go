@@ -41,6 +41,7 @@ type server struct {
 type serverConn struct {
 	id        connID
 	peer      keeper.Peer
+	version   int16 // of the peer; 0 before its hello
 	in        inStream
 	out       outStream
 	silence   *time.Timer
@@ -183,18 +184,22 @@ func (s *server) tellClosed(id connID) {
 	chans.Signal(s.sendNow)
 }
 
-// handleMessage answers a hello or a ping, or begins or cancels a call. The caller holds mu.
+// handleMessage answers a hello or a ping, or begins, refuses or cancels a call. The caller holds mu.
 func (s *server) handleMessage(c *serverConn, m message) {
 	switch m.kind {
 	case messageHello:
-		c.peer.ClientID, _ = readHello(m.body) // the client gets the same error from the answer
-		s.reply(c, hello(s.term.claim.Number, ""))
+		c.version, c.peer.ClientID = readHello(m.body)
+		s.reply(c, hello(s.term.claim.Number, s.term.version(), ""))
 	case messagePing:
 		s.reply(c, message{kind: messagePing})
 	case messageCancel:
 		c.calls.Cancel(m.id)
 	case messageCall:
-		s.beginCall(c, m)
+		if err := keeper.CheckVersion(s.term.version(), c.version); err != nil {
+			s.reply(c, message{messageCall, m.id, keeper.Refusal(err)})
+		} else {
+			s.beginCall(c, m)
+		}
 	}
 }
 

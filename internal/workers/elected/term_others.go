@@ -31,10 +31,10 @@ type otherQueue struct {
 // mayNeedError returns the error for a queue that has not reported how far it has copied a topic. The text names the remedy.
 func (q otherQueue) mayNeedError() error {
 	if q.isHidden {
-		return fmt.Errorf("the queue %q may need them; run it with this release for a few minutes, and then delete it if it is "+
+		return fmt.Errorf("the queue %q may need them; run it for a few minutes, and then delete it if it is "+
 			"not wanted, or allow this one Describe on the topics with the prefix %s", q.queue, topicPrefix)
 	}
-	return fmt.Errorf("the queue %q may need them; run it with this release, or delete it", q.queue)
+	return fmt.Errorf("the queue %q may need them; run it, or delete it", q.queue)
 }
 
 // otherQueuesOf returns the other queues that may need records of a topic, and stores what it has learned of the hidden ones.
@@ -128,17 +128,14 @@ func (s *survey) addHidden(other *site) error {
 		return err
 	}
 
-	// A report that lacks the topic proves nothing, since an earlier release may have run the queue since.
+	// A report that lacks the topic proves nothing, since it may be older than the queue's last change of topics.
 	r, reportedAt := g.reportAt(s.topic)
 	offered := g.offeredTopics()
-	hasEarlierRelease := slices.Contains(offered, anyTopic)
 	known, isKnown := s.hidden[other.queue]
 	switch {
 	case r.lists(s.topic):
 		known.WorksOnTopic = true
 		isKnown = true
-	case hasEarlierRelease:
-		isKnown = known.WorksOnTopic
 	case len(offered) > 0:
 		known = meta.HiddenQueue{WorksOnTopic: slices.ContainsFunc(offered, func(r report) bool { return r.lists(s.topic) })}
 		isKnown = true
@@ -154,9 +151,6 @@ func (s *survey) addHidden(other *site) error {
 		s.hidden[other.queue] = known
 	}
 
-	if hasEarlierRelease { // that does not renew the report
-		r = ""
-	}
 	if known.WorksOnTopic || !isKnown {
 		s.found = append(s.found, otherQueue{site: other, report: r, isHidden: true, isAwaited: !isKnown})
 	}

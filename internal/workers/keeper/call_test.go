@@ -153,7 +153,7 @@ func TestCallsMatchTheirVersion(t *testing.T) {
 	for _, s := range meta.QueueSettings { // a worker that lacks a setting would remove it from the queue
 		fmt.Fprintf(&text, "setting %s\n", s.Name)
 	}
-	kit.PinProtocol(t, "testdata/calls.golden", int(NewestVersion), text.String(), *rewrite)
+	kit.PinProtocol(t, "testdata/calls.golden", int(Version), text.String(), *rewrite)
 }
 
 func TestUnknownCallOrSettingIsMalformed(t *testing.T) {

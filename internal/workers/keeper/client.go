@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -55,6 +56,7 @@ func (c *Client) try(ctx context.Context, queue string, request call) error {
 type stall struct {
 	since      time.Time
 	mayHaveRun bool
+	cause      error // of the last try
 }
 
 // A retryPolicy reports whether to send a stalled call again.
@@ -73,9 +75,11 @@ func (c *Client) repeat(ctx context.Context, queue string, request call, shouldR
 	for failures := 1; ; failures++ {
 		err := c.try(ctx, queue, request)
 		s.mayHaveRun = s.mayHaveRun || errors.Is(err, kafka.ErrOutcomeUnknown)
-		if !errors.Is(err, ErrAway) {
+		isToolRefused := isRefusal(err) && backend.IsOnlyLooking(ctx) // its user is waiting, and can act on the error
+		if !errors.Is(err, ErrAway) || isToolRefused {
 			return s.mayHaveRun, kafka.Certain(err)
 		}
+		s.cause = err
 		if failures == 1 {
 			s.since = time.Now()
 		}

@@ -22,6 +22,7 @@
 //   - A take without a reply is never repeated. The worker gives its number back, which returns the jobs and their attempts.
 //   - While a lease holds by the worker's clock, only the worker can have finished its job. So a repeated accept that finds
 //     the job finished has succeeded before.
+//   - No call is decoded by a process of another Version. To a worker, such a keeper is away, so its jobs fare as in an outage.
 //   - With stream.Remote.Sync, a lease that the object store may lack ends before a standby can take over.
 //
 // Not guaranteed: a worker that freezes beyond its lease may wake up in a handler whose job runs elsewhere.

@@ -8,22 +8,48 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// The versions of the calls that this release speaks. Both ends use the newest that they share. A new call needs no new
-// version, since a keeper refuses one that it does not know. testdata/calls.golden pins their bytes.
-const (
-	OldestVersion int16 = 1
-	NewestVersion int16 = 1
-)
+// Version is the version of the calls, which all processes of a queue must share. Raise it when the bytes of a call change
+// (testdata/calls.golden), and only then, since instances of different versions cannot work on one queue.
+//
+// What carries the calls is the same in all versions: the handshake, the pings, and the bytes of a reply that has only an error.
+// So any two processes can connect. Each learns the other's version in the handshake, and if they differ, neither lets a call
+// through: see CheckVersion and Refusal.
+const Version int16 = 2
 
-// SharedVersion returns the newest version that both this release and a peer with the given range speak. Errors: kafka.ErrUnsupported.
-func SharedVersion(oldest, newest int16) (int16, error) {
-	version := min(newest, NewestVersion)
-	if version < max(oldest, OldestVersion) {
-		return 0, fmt.Errorf("%w: the server has the versions %d to %d of the calls of queues, and this program %d to %d",
-			kafka.ErrUnsupported, oldest, newest, OldestVersion, NewestVersion)
+// FirstVersion begins the range of versions in each handshake, which ends with the sender's own. A peer of version 1 gives up
+// for good at a range without it, and only retries after a Refusal.
+const FirstVersion int16 = 1
+
+// versionError refuses a call. It matches ErrAway, since a deploy ends by itself, and so callers wait as in any outage. It must not
+// match kafka.ErrUnsupported, which would make a job dead and stop a scheduler.
+type versionError struct{ keeper, caller int16 }
+
+func (e versionError) Error() string {
+	remedy := "upgrade the caller"
+	if e.keeper < e.caller {
+		remedy = "upgrade the server, or on Kafka an instance that runs jobs"
 	}
-	return version, nil
+	return fmt.Sprintf("the queue's keeper speaks version %d of Runnel's protocol, and the caller version %d; %s", e.keeper, e.caller, remedy)
 }
+
+func (versionError) Unwrap() error { return ErrAway }
+
+func isRefusal(err error) bool {
+	_, ok := errors.AsType[versionError](err)
+	return ok
+}
+
+// CheckVersion returns an error if a keeper and a caller have different versions. The caller's Transport then returns that error
+// for each call, without sending it. Errors: ErrAway.
+func CheckVersion(keeper, caller int16) error {
+	if keeper != caller {
+		return versionError{keeper, caller}
+	}
+	return nil
+}
+
+// Refusal returns the reply to a call that has come despite an error of CheckVersion. The keeper must not decode that call.
+func Refusal(err error) []byte { return encodeRefusal(err) }
 
 // Transport carries calls to a keeper. It is safe for concurrent use.
 type Transport interface {

@@ -45,6 +45,7 @@ type Worker struct {
 	callbacks  usercode.Queue // runs OnCommit for the accepts of Run
 	isFailing  atomic.Bool    // a failure has been logged, and no recovery yet
 	rejoins    atomic.Int64   // how often it has opened its session again
+	hasJoined  atomic.Bool    // a keeper has opened a session for it
 
 	defersSettings atomic.Bool // see backend.Opening
 
@@ -57,6 +58,7 @@ type Worker struct {
 		unreported  int                   // confirmed accepts whose OnCommit has not returned
 		takes       int                   // calls of take that are running
 		changed     chans.Change          // see awaitState
+		refusal     error                 // why the last keeper has refused it; nil once one has served it
 		interrupts  int                   // counts the keeper's notices of cancelled jobs
 		declared    declaration
 		keeperHas   int64 // the last version of declared that a keeper has confirmed
@@ -65,7 +67,8 @@ type Worker struct {
 	}
 }
 
-// NewWorker opens a queue through its keeper, and returns a worker of it.
+// NewWorker opens a queue through its keeper, and returns a worker of it. If the keeper has another version, the worker opens the
+// queue later. A program must get as far as Run, because on Kafka only that lets it replace an older keeper.
 func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (*Worker, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
@@ -84,7 +87,7 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 		declareNow: make(chan struct{}, 1),
 	}
 	w.defersSettings.Store(opening.DefersSettings)
-	if err := c.write(ctx, config.Group, w.openCall(false), c.isBrief); err != nil {
+	if err := w.join(ctx); err != nil {
 		return nil, err
 	}
 	c.countWorker(&config, 1)
@@ -104,12 +107,27 @@ func (c *Client) NewWorker(ctx context.Context, config stream.QueueConfig, openi
 	return w, nil
 }
 
+// join opens the first session, unless the keeper refuses the worker's version.
+func (w *Worker) join(ctx context.Context) error {
+	isRefused := false
+	err := w.client.write(ctx, w.config.Group, w.openCall(false), func(s stall) bool {
+		isRefused = w.noteRefusal(s.cause)
+		return !isRefused && w.client.isBrief(s)
+	})
+	if isRefused {
+		return nil
+	}
+	w.hasJoined.Store(err == nil)
+	return err
+}
+
 // DrainTimeout returns the configured DrainTimeout, or its default.
 func (w *Worker) DrainTimeout() time.Duration { return w.config.DrainTimeout }
 
 func (w *Worker) openCall(rejoins bool) *openCall {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	rejoins = rejoins && w.hasJoined.Load() // the first session may have to create the queue
 	return &openCall{
 		worker: w.id, rejoins: rejoins, defersSettings: w.defersSettings.Load(), config: w.config, settings: settingsOf(&w.config),
 		declared: w.mu.declared,
@@ -129,6 +147,7 @@ func (w *Worker) inSession(ctx context.Context, send func() error) error {
 	if err != nil {
 		return err
 	}
+	w.hasJoined.Store(true)
 	w.rejoins.Add(1)
 	w.noteRecovery()         // send may wait long for its reply
 	chans.Signal(w.renewNow) // the leases become the new session's
@@ -163,7 +182,7 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 			failures = 1
 		}
 		isHandover := failures == 1 && errors.Is(err, ErrAway) // the next keeper may be there already
-		if !isHandover && !w.isFailing.Swap(true) {
+		if !w.noteRefusal(failure) && !isHandover && !w.isFailing.Swap(true) {
 			w.client.logger.Warn("cannot work on the queue; will retry", "queue", w.config.Group, "error", failure)
 		}
 		chans.Sleep(ctx, retryBackoff.After(failures))
@@ -171,8 +190,29 @@ func (w *Worker) persist(ctx context.Context, step func() error) (failure error)
 	return failure
 }
 
+// noteRefusal reports whether err is a refusal of the worker's version. It logs that once, even after another failure, since it
+// is the one that says what to do. It takes mu.
+func (w *Worker) noteRefusal(err error) bool {
+	if !isRefusal(err) {
+		return false
+	}
+	if earlier := w.swapRefusal(err); earlier != err {
+		w.client.logger.Warn("this instance takes no job until the queue has a keeper of its version", "queue", w.config.Group, "error", err)
+	}
+	return true
+}
+
+func (w *Worker) swapRefusal(err error) (earlier error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	earlier, w.mu.refusal = w.mu.refusal, err
+	w.mu.changed.Broadcast()
+	return earlier
+}
+
 func (w *Worker) noteRecovery() {
-	if w.isFailing.CompareAndSwap(true, false) {
+	wasRefused := w.swapRefusal(nil) != nil
+	if wasFailing := w.isFailing.Swap(false); wasFailing || wasRefused {
 		w.client.logger.Info("the queue works again", "queue", w.config.Group)
 	}
 }

@@ -186,7 +186,8 @@ func (l *heldJob) reportAccept(status lease.Status) {
 }
 
 // drain gives back the jobs of the chosen leases that have no acknowledgement, and waits until all acknowledgements so far are
-// durable. It gives up after the client's timeout, so that an outage cannot keep a program from stopping.
+// durable. It gives up after the client's timeout, so that an outage cannot keep a program from stopping. It does not wait for a
+// keeper that refuses the worker.
 func (w *Worker) drain(ctx context.Context, chosen func(*heldJob) bool) error {
 	var leases []*heldJob
 	w.mu.Lock()
@@ -203,11 +204,21 @@ func (w *Worker) drain(ctx context.Context, chosen func(*heldJob) bool) error {
 	limited, cancel := context.WithTimeout(ctx, w.client.timeout)
 	defer cancel()
 	defer context.AfterFunc(w.lost, cancel)()
+	var refusal error
+	hasOutcome := false // of a job, and the keeper lacks it
 	err := w.awaitState(limited, func() bool {
 		leases = slices.DeleteFunc(leases, func(l *heldJob) bool { return l.ended })
+		refusal = w.mu.refusal
+		if refusal != nil {
+			hasOutcome = slices.ContainsFunc(leases, func(l *heldJob) bool { return l.ack.Type != lease.Return })
+			return true
+		}
 		return len(leases) == 0 && len(w.mu.unanswered) == 0
 	})
-	if err == nil {
+	switch {
+	case hasOutcome:
+		err = fmt.Errorf("%w: the last acknowledgements are not confirmed: %v", kafka.ErrTimeout, refusal)
+	case err == nil && refusal == nil:
 		_, err = w.client.repeat(limited, w.config.Group, &ackCall{wait: untilDrained}, forEver)
 	}
 	w.callbacks.Settle()

@@ -194,7 +194,8 @@ func (r *run) Acknowledge(l *heldJob, result client.Ack) {
 	ack := lease.AckOf(result)
 	ack.Reason = clip(ack.Reason)
 	r.worker.mu.Lock()
-	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || (ack.Type != lease.Accept && !time.Now().Before(l.until))
+	lacksKeeper := r.worker.mu.refusal != nil || !time.Now().Before(l.until)
+	wasCutShort := errors.Is(l.cause, kafka.ErrLeaseLost) || (ack.Type != lease.Accept && lacksKeeper)
 	r.worker.mu.Unlock()
 	if wasCutShort { // its result says nothing about the job
 		ack = lease.Ack{Type: lease.Return}
