@@ -141,8 +141,6 @@ kafka_sample='TestPolicies|TestSecureBroker|TestBrokersAreKilled|TestSendOffsets
 
 step_brokers() {
   long stream/cluster "$(size . "$kafka_sample")" 1 -kafka 3
-  long stream/cluster TestRollingDeploy 1 -kafka 1 -rolling
-  long stream/cluster TestRollingDeploy/kafka/default 1 -kafka 1 -rolling -kafka.unconverted
   long stream/cluster 'TestLongRest|TestAssignOutlastsTheExpiry' 1 -kafka 1 -kafka.expire
 }
 

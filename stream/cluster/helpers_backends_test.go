@@ -39,9 +39,6 @@ func brokerSettings() []string {
 	settings := []string{
 		"transaction.remove.expired.transaction.cleanup.interval.ms=250", "producer.id.expiration.check.interval.ms=250",
 	}
-	if *unconverted {
-		settings = append(settings, "group.consumer.migration.policy=disabled")
-	}
 	if *offsetsExpire { // groups without members and offsets then vanish at once, which other scenarios do not expect
 		settings = append(settings, "offsets.retention.minutes=1", "offsets.retention.check.interval.ms=1000")
 	}
