@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
@@ -126,13 +127,13 @@ func (a admin) ResetOffsets(ctx context.Context, group string, to OffsetSpec, tp
 	}
 	out, err := a.collectOffsets(ctx, tps, func(p *broker.Partition) (OffsetMetadata, bool, error) {
 		start, end, _, err := p.Bounds()
-		if err == nil && to.kind == specShift {
+		if err == nil && hidden.Of(&to).kind == specShift {
 			err = a.checkShiftable(group, p, committed[p.TopicPartition()])
 		}
 		if err != nil {
 			return OffsetMetadata{}, false, err
 		}
-		offset, err := to.Resolve(committed[p.TopicPartition()], start, end, func(t time.Time) (int64, bool, error) {
+		offset, err := hidden.Of(&to).Resolve(committed[p.TopicPartition()], start, end, func(t time.Time) (int64, bool, error) {
 			f, ok, err := p.OffsetForTime(kafka.Millis(t))
 			return f.Offset, ok, err
 		})

@@ -143,7 +143,7 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]Dea
 		return nil, err
 	}
 	jobs := map[string]int{}
-	query := query.Query{Filter: deadJobs, Order: query.ByState, NoRecords: true, Sample: limit}
+	query := query.Query{Filter: query.Filter{States: rules.DeadStates}, Order: query.ByState, NoRecords: true, Sample: limit}
 	for job, err := range q.Reader.Scan(ctx, query) {
 		if err != nil {
 			return nil, err

@@ -110,7 +110,7 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	if dir == "" {
 		return BackupInfo{}, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
-	toDisk := e.fs != nil || e.b.Injection.Injector != nil // otherwise dir lies on the caller's Options.FS
+	toDisk := e.fs != nil || e.b.Injection.Injector != nil // otherwise dir lies on the caller's optionsInside.FS
 	if toDisk {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return BackupInfo{}, err

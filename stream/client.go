@@ -300,18 +300,6 @@ type Admin interface {
 	//   - that the queue or the partition is full, and which group keeps the partition so;
 	//   - for a processor of package state that runs with this client, what it is stuck on or what holds it back.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
-	// DeadLetters yields a queue's dead records by topic, partition and offset. It yields an error for records that it cannot
-	// read, and continues. These errors end the sequence: ErrUnknownGroup, ErrInconsistentProtocol, ErrClosed, ctx's. A cluster
-	// without FullQueues keeps no list of dead records, and yields ErrUnsupported.
-	//
-	// Deprecated: Use Jobs.List of Engine.Jobs, with the state JobDead.
-	DeadLetters(ctx context.Context, queue string) iter.Seq2[DeadLetter, error]
-	// Redrive durably makes dead records available to this queue again, and resets their attempts to 0. It selects the records
-	// for which only returns true, or all if only is nil. It returns their number, even with an error. Errors: those of
-	// DeadLetters; ErrReadOnly; ErrOutcomeUnknown. A cluster without FullQueues returns ErrUnsupported.
-	//
-	// Deprecated: Use Jobs.RunNow of Engine.Jobs, with the state JobDead.
-	Redrive(ctx context.Context, queue string, only func(DeadLetter) bool) (int, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.
 	Transactions(ctx context.Context) ([]TxnInfo, error)

@@ -112,11 +112,11 @@ func OpenContext(ctx context.Context, dir string, o *Options) (*Engine, error) {
 	if o != nil {
 		opts = *o
 	}
-	if opts.FS != nil {
+	if hidden.Of(&opts).FS != nil {
 		return open(ctx, opts, vfs.NameOf(dir), nil)
 	}
-	opts.FS = vfs.NewDisk()
-	return open(ctx, opts, vfs.NameOf(abs), opts.FS)
+	hidden.Of(&opts).FS = vfs.NewDisk()
+	return open(ctx, opts, vfs.NameOf(abs), hidden.Of(&opts).FS)
 }
 
 // OpenMemory opens the same engine with its storage on the heap. Close discards all data. Use it for tests and for
@@ -126,11 +126,11 @@ func OpenMemory(o *Options) (*Engine, error) {
 	if o != nil {
 		opts = *o
 	}
-	opts.FS = vfs.NewMemory()
+	hidden.Of(&opts).FS = vfs.NewMemory()
 	if opts.MinFree == 0 {
 		opts.MinFree = -1
 	}
-	return open(context.Background(), opts, "/runnel", opts.FS)
+	return open(context.Background(), opts, "/runnel", hidden.Of(&opts).FS)
 }
 
 func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, err error) {
@@ -156,7 +156,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 		o.CloseTimeout = defaultCloseTimeout
 	}
 	if o.MinFree == 0 {
-		o.MinFree = minFree(o.FS, dir)
+		o.MinFree = minFree(hidden.Of(&o).FS, dir)
 	}
 	if o.CleanInterval == 0 {
 		o.CleanInterval = defaultCleanInterval
@@ -172,7 +172,7 @@ func open(ctx context.Context, o Options, dir string, own vfs.FS) (_ *Engine, er
 		auto = &broker.TopicTemplate{Partitions: max(c.Partitions, 1), Config: c.settings()}
 	}
 	b, err := broker.OpenContext(ctx, broker.Options{
-		FS: o.FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout, AutoCreate: auto,
+		FS: hidden.Of(&o).FS, Dir: dir, Logger: o.Logger, LockTimeout: o.LockTimeout, AutoCreate: auto,
 		SyncInterval: o.SyncInterval, SyncBytes: cmp.Or(o.SyncBytes, defaultSyncBytes),
 		SpareBursts: o.SyncBytes == 0 && o.SyncInterval <= defaultSyncInterval,
 		MinFree:     max(o.MinFree, 0), WallClock: o.WallClock,
@@ -209,11 +209,6 @@ func minFree(fsys vfs.FS, dir string) int64 {
 		dir = parent
 	}
 }
-
-// Broker returns the engine's server half.
-//
-// Deprecated: Its type is internal. Use Admin, Jobs and Metrics.
-func (e *Engine) Broker() *broker.Broker { return e.b }
 
 // register adds a producer or consumer that Close has to close.
 func (e *Engine) register(c closer) error {

@@ -17,10 +17,6 @@ import (
 
 // Options configures an engine. The zero value is valid.
 type Options struct {
-	// FS gives this module's tests a simulated disk.
-	//
-	// Deprecated: Leave it nil. For an engine without a disk, use OpenMemory or package streamtest.
-	FS vfs.FS
 	// Logger receives state transitions, warnings such as of records that a consumer has skipped, and a queue's dead records and
 	// panics. If it is nil, warnings and errors go to slog.Default, each message at most ten times a minute, and a healthy program logs
 	// nothing. Its handler is called in the same way as the functions of Events, so a handler that blocks or calls the engine delays
@@ -111,6 +107,9 @@ type optionsPart = hidden.Part[optionsInside]
 
 // optionsInside are the options that only the packages of this module can set.
 type optionsInside struct {
+	// FS holds the engine's files in place of the disk. The engine does not close it.
+	FS vfs.FS
+
 	// These are passed on to replica.Settings, which describes them.
 	IsWriterKilled, Rewinds, OutlastsOutages bool
 	ReportStandby                            func(error)

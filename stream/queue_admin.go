@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -15,21 +14,9 @@ import (
 	"github.com/runnelmq/runnel/internal/queue"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
-	"github.com/runnelmq/runnel/internal/queue/query"
-	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
-
-// DeadLetter is a record that a queue has given up. Its bytes belong to the caller.
-//
-// Deprecated: Use Job, which Jobs.List yields.
-type DeadLetter struct {
-	Record
-	Reason   string    // of its last failure: valid UTF-8, at most 1024 bytes
-	Time     time.Time // of that failure
-	Attempts int
-}
 
 // QueueInfo describes a queue at one moment.
 type QueueInfo struct {
@@ -135,39 +122,11 @@ func (e *Engine) queueStats(ps ...stats.Partition) (s QueueStats) {
 	return s
 }
 
-var deadJobs = query.Filter{States: rules.DeadStates}
-
-func newDeadLetter(j Job) DeadLetter { return DeadLetter{j.Record, j.LastError, j.Ended, j.Attempts} }
-
 func (a admin) queue(ctx context.Context, name string) (*queue.Queue, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	return a.e.b.QueueAdmin.Queue(name)
-}
-
-func (a admin) DeadLetters(ctx context.Context, name string) iter.Seq2[DeadLetter, error] {
-	return func(yield func(DeadLetter, error) bool) {
-		for job, err := range a.e.Jobs(name).List(ctx, JobFilter{States: []JobState{JobDead}}) {
-			if !yield(newDeadLetter(job), err) {
-				return
-			}
-		}
-	}
-}
-
-func (a admin) Redrive(ctx context.Context, name string, only func(DeadLetter) bool) (int, error) {
-	ctx = usercode.OrBackground(ctx)
-	q, err := a.queue(ctx, name)
-	if err != nil {
-		return 0, err
-	}
-	var filter func(query.Job) bool
-	if only != nil {
-		filter = func(d query.Job) bool { return only(newDeadLetter(newJob(&d))) }
-	}
-	n, err := q.Operator.Redrive(ctx, filter)
-	return a.e.confirmCount(ctx, n, err)
 }
 
 func (a admin) Groups(ctx context.Context, names ...string) ([]GroupInfo, error) {

@@ -20,7 +20,7 @@ type QueueMetrics struct {
 	Delivered, Accepted, Released int64
 	// Expired counts leases of Receive that ran out. Each also counts as Released or Died.
 	Expired int64
-	// Died counts records that became dead, and Redriven those that Jobs.RunNow or Admin.Redrive brought back.
+	// Died counts records that became dead, and Redriven those that Jobs.RunNow brought back.
 	Died, Redriven int64
 	// Removed counts records that left the log before they were accepted; see Events.QueueRecordsRemoved.
 	Removed int64

@@ -60,7 +60,7 @@ func TestReadersLeaveNoTrace(t *testing.T) {
 	before := files()
 	for _, line := range []string{
 		"topics", "topics describe", "groups", "groups explain", "groups reset --group billing --all-topics --to-latest",
-		"queues", "queues dead-letters --group mail", "txns", "consume --topic orders --from-group billing",
+		"queues", "queues jobs --group mail --state dead", "txns", "consume --topic orders --from-group billing",
 	} {
 		_, _, status := f.run(line+" $DIR", "")
 		kit.Eq(t, line, status, 0)

@@ -203,13 +203,6 @@ var apiCalls = []call{
 	method("Explain", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "g") }),
 	method("Explain,queue", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }).
 		after((*world).readBacklog),
-	action("DeadLetters", partitions, func(w *world) error {
-		//lint:ignore SA1019 deprecated calls have to keep working
-		for _, err := range w.admin.DeadLetters(w.ctx, "q") {
-			w.check(err)
-		}
-		return nil
-	}),
 	method("ResetOffsets", partitions, func(w *world) (stream.Offsets, error) {
 		return w.admin.ResetOffsets(w.ctx, "g", stream.ToStart())
 	}),
@@ -223,10 +216,6 @@ var apiCalls = []call{
 	// Deleting a queue looks for its state in all partitions that have queues, since a repair may have lost its topics.
 	action("DeleteGroup,queue", topics|partitions, func(w *world) error {
 		return w.admin.DeleteGroup(w.ctx, w.fresh())
-	}).after((*world).addFreshQueue),
-	method("Redrive", constant, func(w *world) (int, error) {
-		//lint:ignore SA1019 deprecated calls have to keep working
-		return w.admin.Redrive(w.ctx, w.fresh(), nil)
 	}).after((*world).addFreshQueue),
 	method("Jobs.Get", partitions, func(w *world) (stream.Job, error) {
 		job, _ := w.engine.Jobs("q").Get(w.ctx, "missing")
@@ -321,8 +310,6 @@ var commandCalls = []call{
 		after((*world).addFreshQueue),
 	commandLine("queues_list", topics|lagging, "queues $DIR"),
 	commandLine("queues_explain", lagging, "queues explain $DIR --group q"),
-	commandLine("queues_dead-letters", partitions, "queues dead-letters $DIR --group q"),
-	commandLine("queues_redrive", constant, "queues redrive $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("queues_delete", topics|partitions, "queues delete $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("schedules_list", topics|lagging, "schedules $DIR"),
 	commandLine("schedules_jobs", topics|lagging, "schedules jobs $DIR --name tick").after((*world).addFreshWorkflow),

@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
-	"github.com/runnelmq/runnel/stream"
 )
 
 func init() { register(queuesCommand) }
@@ -22,7 +20,7 @@ func queuesCommand(a *app) *cobra.Command {
 		queuesTimeline(a), queuesShow(a), queuesCancel(a), queuesCancelJob(a), queuesRunNow(a), queuesReschedule(a), queuesRetryStep(a),
 		queuesRewind(a),
 		queuesEndSleep(a), queuesSignal(a), queuesSend(a), queuesRemoveSignal(a), queuesRemoveMessage(a),
-		queuesPause(a), queuesResume(a), queuesDeadLetters(a), queuesRedrive(a), groupsReset(a, workQueues),
+		queuesPause(a), queuesResume(a), groupsReset(a, workQueues),
 		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues)))
 }
 
@@ -162,83 +160,4 @@ func (a *app) printQueue(q ops.Queue) error {
 		}
 	}
 	return err
-}
-
-func queuesDeadLetters(a *app) *cobra.Command {
-	var req ops.DeadRequest
-	c := dirCommand("dead-letters", "Show the records that one queue or all have given up, and why",
-		`runnel queues dead-letters ./data --group mail
-runnel queues dead-letters ./data --reason timeout --json`,
-		func(dir string) error {
-			if req.Group != "" {
-				return list(a, dir, ops.DeadLetters, req, "dead letters", func(d ops.DeadLetter) error {
-					return a.printDeadLetter("", d)
-				})
-			}
-			request := func(queue ops.Text) ops.DeadRequest {
-				req.Group = queue
-				return req
-			}
-			return listInAllQueues(a, dir, ops.DeadLetters, request, "dead letters", a.printDeadLetter)
-		})
-	c.Aliases = []string{"dead"}
-	workQueues.flag(c, &req.Group, false)
-	deadFlags(c, &req)
-	return c
-}
-
-// printDeadLetter prints a dead job with its value. It also names the queue, unless queue is "".
-func (a *app) printDeadLetter(queue ops.Text, d ops.DeadLetter) error {
-	type deadJSON struct {
-		jsonRecord
-		Group    ops.Text `json:"group,omitzero"`
-		ID       ops.Text `json:"job_id,omitzero"`
-		Attempts int      `json:"attempts"`
-		FailedAt string   `json:"failed_at"`
-		Reason   string   `json:"reason"`
-	}
-	r, at := &d.Record, formatMillis(d.Time)
-	id := r.Header(stream.HeaderJobID)
-	job := fmt.Sprintf("%s-%d offset %d", d.Topic, r.Partition, r.Offset)
-	if queue != "" {
-		job = fmt.Sprintf("queue %s, %s", queue, job)
-	}
-	if r.Key != nil {
-		job += ", key " + string(appendField(nil, r.Key, ","))
-	}
-	if len(id) > 0 {
-		job += ", id " + string(appendField(nil, id, ","))
-	}
-	err := a.out.result(deadJSON{toJSON(d.Topic, r), queue, ops.Text(id), d.Attempts, at, d.Reason},
-		"%s, attempt %d at %s: %s", job, d.Attempts, at, d.Reason)
-	if err != nil {
-		return err
-	}
-	return a.out.textf("    %s", appendField(nil, r.Value, ""))
-}
-
-func queuesRedrive(a *app) *cobra.Command {
-	var req ops.DeadRequest
-	c := dirCommand("redrive", `Deliver dead records again
-
-'runnel queues dead-letters' with the same flags shows which records these are. 'runnel queues run-now --state dead'
-does the same, and can also select by id or key.`,
-		`runnel queues redrive ./data --group mail
-runnel queues redrive ./data --group mail --topic orders --partition 0 --offset 17`,
-		func(dir string) error {
-			return run(a, dir, ops.Redrive, req, func(r ops.Redriven) error {
-				return a.out.result(r, "%s redriven in queue %s", english.Plural(r.Records, "record", ""), r.Group)
-			})
-		})
-	workQueues.flag(c, &req.Group, true)
-	deadFlags(c, &req)
-	return c
-}
-
-func deadFlags(c *cobra.Command, req *ops.DeadRequest) {
-	nameFlag(c, &req.Topic, "topic", "only records of the topic with this `name`")
-	completeTopics(c)
-	numberFlag(c, &req.Partition, "partition", 0, "only records of the partition with this `number`")
-	numberFlag(c, &req.Offset, "offset", 0, "only records at this `offset`")
-	nameFlag(c, &req.Reason, "reason", "only records whose last error contains this `text`")
 }

@@ -24,7 +24,7 @@ func fillQueue(t *testing.T, e *stream.Engine) {
 	kit.Check(t, q.Close(ctx))
 }
 
-// Dead letters are shown safely, and only the selected ones are redriven.
+// Dead jobs are shown safely, and only the selected ones run again.
 func TestQueues(t *testing.T) { transcripts(t, "queues", fillQueue) }
 
 func TestListingsOfAllQueues(t *testing.T) {

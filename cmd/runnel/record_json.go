@@ -133,7 +133,7 @@ func setMember(r *ops.Record, name string, v []byte, maxBytes int) (err error) {
 		if string(v) != "null" {
 			r.Partition, err = parseNumber(strings.TrimSuffix(strings.Trim(string(v), `"`), ".0"), int32(-1))
 		}
-	case "topic", "offset", "attempts", "failed_at", "reason": // printed by consume and dead-letters
+	case "topic", "offset", "attempts", "failed_at", "reason": // printed by consume, or in a saved listing of dead letters
 	case "state", "ended_at", "last_error", "suspended", "outcome", "started_at", "result": // printed by jobs
 	default:
 		err = errors.New("a record has key, value, headers, timestamp, partition, job_id, job_kind and due; " +

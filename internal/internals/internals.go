@@ -59,17 +59,20 @@ func ProcessorsOf(c stream.Client) *client.Processors {
 }
 
 // SetFS makes an engine that is opened with o keep its files in fsys.
-func SetFS(o *stream.Options, fsys vfs.FS) {
-	//lint:ignore SA1019 it is deprecated for users only
-	o.FS = fsys
+func SetFS(o *stream.Options, fsys vfs.FS) { hidden.Of(o).FS = fsys }
+
+// OnFS returns o after SetFS.
+func OnFS(fsys vfs.FS, o stream.Options) *stream.Options {
+	SetFS(&o, fsys)
+	return &o
 }
 
-// ResolveOffset returns the offset that s describes; see stream.OffsetSpec.Resolve.
+// ResolveOffset returns the offset that s describes, clamped to start and end. committed is the group's offset, or -1.
+// atTime finds the first record at or after a time.
 func ResolveOffset(
 	s stream.OffsetSpec, committed, start, end int64, atTime func(t time.Time) (offset int64, ok bool, err error),
 ) (int64, error) {
-	//lint:ignore SA1019 it is deprecated for users only
-	return s.Resolve(committed, start, end, atTime)
+	return hidden.Of(&s).Resolve(committed, start, end, atTime)
 }
 
 // Locate returns the topic, the partition and the offset of a record, in the form that client.SpansOf needs.

@@ -9,12 +9,12 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-func TestRedriveDurablyResetsTheChosenRecords(t *testing.T) {
+func TestRunNowDurablyResetsTheChosenRecords(t *testing.T) {
 	withQueue(t, meta.Queue{MaxAttempts: 1}, 2, func(f *fixture) {
 		for _, l := range f.take("0/1", "1/1") {
 			f.answer(lease.Ack{Lease: l, Type: lease.Release, Reason: "bad"})
 		}
-		revived := kit.Must(f.queue.Operator.Redrive(f.Context(), func(d query.Job) bool { return d.Record.Offset == 1 }))(f)
+		revived := kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{Offset: new(int64(1))}))(f)
 		kit.Eq(f, "revived", revived, 1)
 
 		f.crash()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"iter"
 	"maps"
 	"slices"
 
@@ -222,15 +221,4 @@ func (c *conn) removeQueueTopics(ctx context.Context, queue string, topics []str
 		}
 		return cmp.Or(errs...)
 	})
-}
-
-//lint:ignore SA1019 Admin still has this method
-func (a admin) DeadLetters(context.Context, string) iter.Seq2[stream.DeadLetter, error] {
-	//lint:ignore SA1019 Admin still has this method
-	return func(yield func(stream.DeadLetter, error) bool) { yield(stream.DeadLetter{}, errNoDeadList) }
-}
-
-//lint:ignore SA1019 Admin still has this method
-func (a admin) Redrive(context.Context, string, func(stream.DeadLetter) bool) (int, error) {
-	return 0, errNoDeadList
 }

@@ -15,7 +15,7 @@
 //   - A queue is a Kafka share group. A job's backoff ends early if the process stops. While a job waits out its backoff, the
 //     broker delivers at most 2000 further offsets of the job's partition. Every delivery uses an attempt. MaxAttempts must be from
 //     2 to 10, and Lease from 15 s to 60 s.
-//   - DeadLetters, Redrive and the Visibility Durable return ErrUnsupported.
+//   - The Visibility Durable returns ErrUnsupported.
 //
 // Options.FullQueues removes these limits of queues; see [the guide to clusters].
 //

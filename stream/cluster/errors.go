@@ -26,7 +26,6 @@ var (
 	errNoResponse = errors.New("no response from the broker")
 	errNotYet     = errors.New("the cluster has not applied the change yet")
 	errNoGroup    = fmt.Errorf("%w: the group's name is empty", kafka.ErrInvalidGroup)
-	errNoDeadList = fmt.Errorf("%w: a cluster keeps no list of dead records", kafka.ErrUnsupported)
 )
 
 // withoutFullQueues ends an error about what share groups lack.

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
@@ -185,60 +183,4 @@ func (a fullAdmin) Explain(ctx context.Context, group string) ([]stream.Explanat
 		return a.admin.Explain(ctx, group)
 	}
 	return explanations, err
-}
-
-//lint:ignore SA1019 released programs use it
-type deadLetter = stream.DeadLetter
-
-func deadJobs() stream.JobFilter { return stream.JobFilter{States: []stream.JobState{stream.JobDead}} }
-
-func deadLetterOf(job *stream.Job) deadLetter {
-	return deadLetter{Record: job.Record, Reason: job.LastError, Time: job.Ended, Attempts: job.Attempts}
-}
-
-func (a fullAdmin) DeadLetters(ctx context.Context, queue string) iter.Seq2[deadLetter, error] {
-	return func(yield func(deadLetter, error) bool) {
-		for job, err := range stream.JobsOf(a.client, queue).List(ctx, deadJobs()) {
-			if !yield(deadLetterOf(&job), err) {
-				return
-			}
-		}
-	}
-}
-
-func (a fullAdmin) Redrive(ctx context.Context, queue string, only func(deadLetter) bool) (redriven int, err error) {
-	jobs := stream.JobsOf(a.client, queue)
-	if only == nil {
-		return jobs.RunNow(ctx, deadJobs())
-	}
-
-	var chosen []stream.Job
-	for job, unreadable := range jobs.List(ctx, deadJobs()) {
-		err = cmp.Or(err, unreadable)
-		if unreadable == nil && only(deadLetterOf(&job)) {
-			job.Key, job.Value = nil, nil
-			chosen = append(chosen, job)
-		}
-	}
-	// A child dies before its parent, and has to be revived first. Of several jobs with one id, only the last is revived.
-	slices.SortStableFunc(chosen, func(a, b stream.Job) int { return a.Ended.Compare(b.Ended) })
-	lastOfID := map[string]int{}
-	for i, job := range chosen {
-		lastOfID[job.ID] = i
-	}
-	for i, job := range chosen {
-		if job.ID != "" && lastOfID[job.ID] != i {
-			continue
-		}
-		one := deadJobs()
-		one.Topic = job.Topic
-		one.Partition = &job.Partition
-		one.Offset = &job.Offset
-		n, err := jobs.RunNow(ctx, one)
-		redriven += n
-		if err != nil {
-			return redriven, err
-		}
-	}
-	return redriven, err
 }

@@ -145,18 +145,16 @@ func TestQueueRefusals(t *testing.T) {
 		}
 		kit.Must(c.NewQueue(ctx, cfg))(t)
 		var errs []error
-		//lint:ignore SA1019 deprecated calls have to keep working
-		for _, err := range c.Admin().DeadLetters(ctx, cfg.Group) {
+		for _, err := range stream.JobsOf(c, cfg.Group).List(ctx, stream.JobFilter{}) {
 			errs = append(errs, err)
 		}
-		kit.ErrorOf(t, "DeadLetters", errors.Join(errs...), either(c, nil, stream.ErrUnsupported))
+		kit.ErrorOf(t, "List", errors.Join(errs...), either(c, nil, stream.ErrUnsupported))
 		if !on(t, "kfake") {
 			_, err := c.NewConsumer(ctx, stream.ConsumerConfig{Group: cfg.Group, Topics: cfg.Topics})
 			kit.ErrorOf(t, "a queue's name", err, stream.ErrInconsistentProtocol)
 		}
-		//lint:ignore SA1019 deprecated calls have to keep working
-		_, err := c.Admin().Redrive(ctx, cfg.Group, nil)
-		kit.ErrorOf(t, "Redrive", err, either(c, nil, stream.ErrUnsupported))
+		_, err := stream.JobsOf(c, cfg.Group).RunNow(ctx, stream.JobFilter{All: true})
+		kit.ErrorOf(t, "RunNow", err, either(c, nil, stream.ErrUnsupported))
 		cfg.Group = newConsumer(t, c, memberConfig()).Group().Group
 		_, err = c.NewQueue(ctx, cfg)
 		kit.ErrorOf(t, "a group's name", err, stream.ErrInconsistentProtocol)

@@ -35,7 +35,6 @@ type attempt struct {
 		pause      pause
 		failures   []*StepError // that Try has returned
 		unpassed   []*try       // the failed steps that the handler has not gone past
-		failedStep string       // the note of the last Step, if that has failed
 		hasRun     bool         // a step has run on the handler's own goroutine
 
 		running     int           // steps, without those inside others

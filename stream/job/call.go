@@ -19,7 +19,7 @@ const maxName = 1000
 // stepKey marks the context of a step's function. Its value is the call of the outermost step.
 type stepKey struct{}
 
-// call is one call of Try, Step, Sleep, Await, Receive, All or Undo.
+// call is one call of Try, Sleep, Await, Receive, All or Undo.
 type call struct {
 	*attempt
 	verb, name string
@@ -98,22 +98,21 @@ func (c *call) end(err *error) {
 	}
 }
 
-// reserve reads the notes of the call, and reports whether its name was free. A replay leaves out the calls inside a step, and the
-// repeats of a Step that has failed, so those get no position of their own.
+// reserve reads the notes of the call, and reports whether its name was free. A replay leaves out the calls inside a step, so those get
+// no position of their own.
 func (c *call) reserve() bool {
-	c.warnIfStepFailed(c.note)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var isTaken, hasFailed bool
+	var isTaken bool
 	if i := c.past.find(c.note); i >= 0 {
 		isTaken = c.reserveSaved(i)
 	} else {
-		isTaken, hasFailed = c.reserveUnsaved()
+		isTaken = c.reserveUnsaved()
 	}
 	if isTaken {
 		return false
 	}
-	if !c.isInStep && !hasFailed {
+	if !c.isInStep {
 		c.mu.calls++
 	}
 	c.position = c.mu.calls
@@ -134,16 +133,16 @@ func (c *call) reserveSaved(note int) (isTaken bool) {
 }
 
 // reserveUnsaved reserves the name of a call that has no note, and reads the saved failures of a step. The caller must hold mu.
-func (c *call) reserveUnsaved() (isTaken, hasFailed bool) {
+func (c *call) reserveUnsaved() (isTaken bool) {
 	if c.mu.notes == nil {
 		c.mu.notes = map[string]bool{}
 	}
-	isTaken, hasFailed = c.mu.notes[c.note]
+	isTaken = c.mu.notes[c.note]
 	c.mu.notes[c.note] = true
 	if c.verb == callnote.Step && len(c.past.memory.Notes) > 0 {
 		c.failures = c.past.note(callnote.Name(callnote.Try, c.name))
 	}
-	return isTaken, hasFailed
+	return isTaken
 }
 
 // isNew reports whether the call has no note.

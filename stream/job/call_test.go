@@ -2,7 +2,6 @@ package job_test
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -15,37 +14,31 @@ import (
 
 // A stop puts a workflow down between two steps, so it takes neither the whole drain nor a second call of a step (G21).
 func TestStopsRepeatNoStep(t *testing.T) {
-	for _, isTry := range []bool{false, true} {
-		withRig(t, job.Config{}, func(r *rig) {
-			pay := func(ctx ctxType) (int, error) {
-				r.record("pay")
-				time.Sleep(2 * time.Second)
-				return job.Try(ctx, fmt.Sprint("book", len(r.events)), once, value(1)) // nothing is put down inside a step
+	withRig(t, job.Config{}, func(r *rig) {
+		pay := func(ctx ctxType) (int, error) {
+			r.record("pay")
+			time.Sleep(2 * time.Second)
+			return job.Try(ctx, fmt.Sprint("book", len(r.events)), once, value(1)) // nothing is put down inside a step
+		}
+		handler := func(ctx ctxType, j *textJob) (err error) {
+			for i := 0; i < 40 && err == nil; i++ {
+				_, err = job.Try(ctx, fmt.Sprint(i), job.Retry{}, pay)
 			}
-			handler := func(ctx ctxType, j *textJob) (err error) {
-				for i := 0; i < 40 && err == nil; i++ {
-					if isTry {
-						_, err = job.Try(ctx, fmt.Sprint(i), job.Retry{}, pay)
-					} else {
-						_, err = job.Step(ctx, fmt.Sprint(i), pay)
-					}
-				}
-				return cmp.Or(err, j.Finish(ctx, fmt.Sprint("attempt ", j.Attempt)))
-			}
-			r.enqueue("a")
-			for range 3 {
-				r.run(handler)
-				kit.Advance(500 * time.Millisecond)
-				began := time.Now()
-				r.stop()
-				kit.Eq(r, "time of the stop", time.Since(began).Round(100*time.Millisecond), 3500*time.Millisecond)
-				r.deploy()
-			}
+			return cmp.Or(err, j.Finish(ctx, fmt.Sprint("attempt ", j.Attempt)))
+		}
+		r.enqueue("a")
+		for range 3 {
 			r.run(handler)
-			r.wantResult("a", "attempt 1")
-			kit.Eq(r, "payments", r.count("pay"), 40)
-		})
-	}
+			kit.Advance(500 * time.Millisecond)
+			began := time.Now()
+			r.stop()
+			kit.Eq(r, "time of the stop", time.Since(began).Round(100*time.Millisecond), 3500*time.Millisecond)
+			r.deploy()
+		}
+		r.run(handler)
+		r.wantResult("a", "attempt 1")
+		kit.Eq(r, "payments", r.count("pay"), 40)
+	})
 }
 
 func TestStepIsRefusedBeforeItRunsAtTheLimitOfNotes(t *testing.T) {
@@ -76,25 +69,4 @@ func TestStepIsRefusedBeforeItRunsAtTheLimitOfNotes(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Released programs collect the errors of their steps, and count on the failed ones running again.
-func TestFailedStepRunsAgainWithAWarning(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
-		r.run(func(ctx ctxType, j *textJob) error {
-			var errs []error
-			for _, to := range []string{"ann", "bob"} {
-				errs = append(errs, errOf(job.Step(ctx, to, func(ctxType) (int, error) {
-					r.record(to)
-					return 0, map[bool]error{true: errBroken}[to == j.Args && j.Attempt < 3]
-				})))
-			}
-			return errors.Join(errs...)
-		})
-		kit.Check(r, r.enqueue("bob").Wait(r.Context()))
-		r.wantLog(0, "job.Try") // it has returned the error
-		kit.Check(r, r.enqueue("ann").Wait(r.Context()))
-		r.wantEvents("ann bob bob bob ann bob ann ann")
-		r.wantLog(1, "job.Try", "kind=flow", "step=ann")
-	})
 }

@@ -264,7 +264,7 @@ func failFirst(failures int) func(ctxType, int) error {
 
 // step records its name when it runs, and has that as its value.
 func (r *rig) step(ctx ctxType, name string) (string, error) {
-	return job.Step(ctx, name, func(ctxType) (string, error) {
+	return job.Try(ctx, name, job.Retry{}, func(ctxType) (string, error) {
 		r.record(name)
 		return name, nil
 	})

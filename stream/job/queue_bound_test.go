@@ -24,7 +24,7 @@ func TestWorkflowInAFullQueue(t *testing.T) {
 			if j.Attempt == 1 {
 				return errBroken
 			}
-			_, err := job.Step(ctx, "enqueue", func(ctx ctxType) (int, error) { return 0, errOf(flow.Enqueue(ctx, r.q, "enqueued")) })
+			_, err := job.Try(ctx, "enqueue", job.Retry{}, func(ctx ctxType) (int, error) { return 0, errOf(flow.Enqueue(ctx, r.q, "enqueued")) })
 			if err := cmp.Or(err, errOf(job.All[int](ctx, "squares", r.squareOf(2), r.squareOf(3))), r.undo(ctx, "undo", "a")); err != nil {
 				return err
 			}

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -50,7 +51,7 @@ func withSmallDisk(t *testing.T, size int64, l load, fn func(d *smallDisk)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &smallDisk{T: t, load: l, size: size, disk: vfs.NewSim(1)}
 		d.disk.SetFree(size)
-		d.eng = kit.Must(stream.Open("/data", &stream.Options{FS: d.disk, Logger: slog.New(slog.NewTextHandler(d, nil))}))(t)
+		d.eng = kit.Must(stream.Open("/data", internals.OnFS(d.disk, stream.Options{Logger: slog.New(slog.NewTextHandler(d, nil))})))(t)
 		t.Cleanup(func() { kit.Check(t, d.eng.Close()) })
 		for n := range max(l.queues, 1) {
 			config := job.Config{Name: fmt.Sprint("jobs", n), Workers: 8, Topic: l.topic}

@@ -139,7 +139,7 @@ func TestOnACluster(t *testing.T) {
 		flow.Handle(q, func(ctx ctxType, j *textJob) error {
 			switch j.Args {
 			case "step":
-				_, _ = job.Step(ctx, "a", func(ctxType) (int, error) {
+				_, _ = job.Try(ctx, "a", job.Retry{}, func(ctxType) (int, error) {
 					t.Error("a step has run that cannot be saved")
 					return 0, nil
 				})

@@ -61,11 +61,7 @@ func (a *attempt) outcome(err error, number int) error {
 	if decided := a.decision(); decided != nil {
 		err = decided
 	}
-	switch {
-	case err == nil:
-		a.warnIfStepFailed("")
-		return nil
-	case kafka.UsesNoAttempt(err) || stream.IsRejection(err):
+	if err == nil || kafka.UsesNoAttempt(err) || stream.IsRejection(err) {
 		return err
 	}
 	if failure := a.stepFailureIn(err); failure != nil {

@@ -256,7 +256,7 @@ func TestRescheduleMovesTheRetryOfAStep(t *testing.T) {
 	})
 }
 
-func TestStepBecomesATry(t *testing.T) {
+func TestStepValueMayGainAndLoseFields(t *testing.T) {
 	type before struct{ ID, Unused string }
 	type after struct {
 		ID    string
@@ -264,7 +264,7 @@ func TestStepBecomesATry(t *testing.T) {
 	}
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, _ *textJob) error {
-			_, _ = job.Step(ctx, "charge", value(before{ID: "old"}))
+			_, _ = job.Try(ctx, "charge", job.Retry{}, value(before{ID: "old"}))
 			return job.Sleep(ctx, "grace", time.Minute)
 		})
 		r.enqueue("a")

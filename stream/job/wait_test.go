@@ -281,7 +281,7 @@ func TestWorkflowsUnderPowerCuts(t *testing.T) {
 
 // runTree has a job with a short name start two children. saved has the steps that have returned, and r.mu guards it.
 func (r *rig) runTree(ctx ctxType, q *job.Queue, j *textJob, saved map[string]bool) error {
-	text, err := job.Step(ctx, "name", func(ctxType) (string, error) {
+	text, err := job.Try(ctx, "name", job.Retry{}, func(ctxType) (string, error) {
 		time.Sleep(time.Second)
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -215,8 +215,7 @@ func (u randomUser) administer() {
 	for a := u.c.Admin(); u.again(); {
 		switch n, topic, group := u.IntN(20), oneOf(u, randomTopics...), oneOf(u, "g", "p", "q"); {
 		case n == 0:
-			//lint:ignore SA1019 deprecated calls have to keep working
-			_, _ = a.Redrive(u.ctx, "q", nil)
+			_, _ = stream.JobsOf(u.c, "q").RunNow(u.ctx, stream.JobFilter{States: []stream.JobState{stream.JobDead}})
 		case n == 1:
 			_ = a.AddPartitions(u.ctx, "plain", 3)
 		case !u.unruly:

@@ -62,7 +62,7 @@ type config struct {
 	stallLimit     time.Duration     // of Torture, for the kit's own tests; 0: the usual one
 }
 
-// WithOptions opens the engine with these options. Options.FS is not used: the engine lives in memory.
+// WithOptions opens the engine with these options. The engine still lives in memory.
 func WithOptions(o stream.Options) Option { return func(c *config) { c.o = o } }
 
 // New returns an in-memory engine. The engine and its open producers and consumers are closed when the test and its

@@ -103,13 +103,7 @@ func (o *order) step(ctx context.Context, name string, effect func(l *ledger, ke
 			effect(l, key)
 		})
 	}
-	var err error
-	if o.mistake == "a branch on a failed Step" {
-		//lint:ignore SA1019 that is the mistake
-		_, err = job.Step(ctx, name, fn)
-	} else {
-		_, err = job.Try(ctx, name, job.Retry{}, fn)
-	}
+	_, err := job.Try(ctx, name, job.Retry{}, fn)
 	return err
 }
 
@@ -143,8 +137,6 @@ func (o *order) pay(ctx context.Context) error {
 	err := cmp.Or(o.undo(ctx, refundKind, "charge"), o.step(ctx, "charge", charge))
 	_, hasFailed := errors.AsType[*job.StepError](err)
 	switch {
-	case err != nil && o.mistake == "a branch on a failed Step" && !stream.IsSnooze(err):
-		return cmp.Or(o.undo(ctx, refundKind, "card"), o.step(ctx, "card", charge))
 	case hasFailed && o.mistake == withFallback:
 		return cmp.Or(o.undo(ctx, refundKind, "card"), o.step(ctx, "card", charge))
 	case hasFailed && o.mistake == "a failure that is ignored":
@@ -222,14 +214,13 @@ func checkShop(t *orderTrial, _ stream.Client, l *ledger) {
 func TestTortureStepFaultsFindMistakes(t *testing.T) {
 	kit.Slow(t)
 	for mistake, want := range map[string][]string{
-		"a branch on a failed Step":       {`fault: one failure of step "charge"`, `"undo:card"`, "asks for other calls"},
 		"a missing Undo":                  {`fault: a cancel of the workflow during step "charge"`, "1 payments, 0 reservations"},
 		"an Undo after its step":          {`fault: a cancel of the workflow during step "charge"`, "1 payments, 0 reservations"},
 		"an Undo with another key":        {`fault: a cancel of the workflow during step "charge"`, "1 payments, 0 reservations"},
 		"an effect between steps":         {`fault: one failure of step "charge" of kind "order", and a replay`, "2 mails"},
 		"a step without a key":            {`fault: a power cut between the effect and the note of step "charge"`, "2 payments"},
 		"a mistake after a long sleep":    {`the note of step "mail"`, "2 mails"},
-		"a branch on the clock":           {`after step "express"`, "a replay 13h37m11s", `"receive:address"`},
+		"a branch on the clock":           {`after step "express"`, "a replay 13h37m11s", "asks for other calls", `"receive:address"`},
 		"a name that is not stable":       {`fault: a power cut between the effect and the note of step "note 1"`, `"step:note 2"`},
 		"a failure that is ignored":       {`fault: a lasting failure of step "charge"`, "0 payments, 1 reservations, 1 parcels"},
 		"a child's error that is ignored": {`fault: a lasting failure of step "hold" of kind "reserve"`, "1 payments, 0 reservations"},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -42,8 +43,7 @@ func newRig(t testing.TB, c rigConfig) *rig {
 	o.CleanInterval = c.cleanInterval
 	var eng *stream.Engine
 	if c.sim != nil {
-		//lint:ignore SA1019 it is deprecated for users only
-		o.FS, c.dir = c.sim, "/d"
+		hidden.Of(o).FS, c.dir = c.sim, "/d"
 	}
 	if c.dir != "" {
 		eng = kit.Must(stream.Open(c.dir, o))(t)

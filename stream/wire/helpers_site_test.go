@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -49,7 +50,7 @@ func (s *site) open() {
 	if s.wrapDisk != nil {
 		disk = s.wrapDisk(disk)
 	}
-	s.eng = kit.Must(stream.Open(s.dir, &stream.Options{FS: disk, Logger: s.logger, Remote: s.remote}))(s.t)
+	s.eng = kit.Must(stream.Open(s.dir, internals.OnFS(disk, stream.Options{Logger: s.logger, Remote: s.remote})))(s.t)
 	s.server.Store(kit.Must(Serve(s.eng, nil, &s.o))(s.t))
 	s.raw = s.connect()
 }

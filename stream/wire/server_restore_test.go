@@ -48,7 +48,7 @@ func byRestore(s *site) func() {
 	saved := s.backUp()
 	return func() {
 		disk := saved.Crash()
-		source := kit.Must(stream.Open("/b", &stream.Options{FS: disk, ReadOnly: true}))(s.t)
+		source := kit.Must(stream.Open("/b", internals.OnFS(disk, stream.Options{ReadOnly: true})))(s.t)
 		kit.Must(internals.Broker(source).Backups.Backup(s.t.Context(), backup.Options{Dir: "/r", Restore: true, NoLinks: true}))(s.t)
 		kit.Check(s.t, source.Close())
 		s.reopenAt(disk, "/r")
@@ -60,7 +60,7 @@ func byOpeningTheBackup(s *site) func() {
 	saved := s.backUp()
 	return func() {
 		disk := saved.Crash()
-		kit.Check(s.t, kit.Must(stream.Open("/b", &stream.Options{FS: disk}))(s.t).Close())
+		kit.Check(s.t, kit.Must(stream.Open("/b", internals.OnFS(disk, stream.Options{})))(s.t).Close())
 		s.reopenAt(disk, "/b")
 	}
 }

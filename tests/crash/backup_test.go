@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/offline"
@@ -60,24 +61,24 @@ func TestBackupUnderLoad(t *testing.T) {
 // older backup, it may be refused instead.
 func checkInterrupted(t *testing.T, disk *vfs.Sim, older, newer backupSteps) {
 	if older == (backupSteps{}) {
-		eng, err := stream.Open("/backup", &stream.Options{FS: disk, ReadOnly: true})
+		eng, err := stream.Open("/backup", internals.OnFS(disk, stream.Options{ReadOnly: true}))
 		if errors.Is(err, os.ErrNotExist) {
 			return
 		}
 		if err != nil {
 			_, _ = offline.Repair(t.Context(), offline.Options{FS: disk, Dir: "/backup", Report: func(offline.Finding) {}})
-			if _, err = stream.Open("/backup", &stream.Options{FS: disk}); !strings.Contains(fmt.Sprint(err), "not finished") {
+			if _, err = stream.Open("/backup", internals.OnFS(disk, stream.Options{})); !strings.Contains(fmt.Sprint(err), "not finished") {
 				t.Fatalf("H2: open an unfinished backup: %v", err)
 			}
 			return
 		}
 		kit.Check(t, eng.Close())
 	}
-	have := checkBackup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}, older)
+	have := checkBackup(t, "/backup", *internals.OnFS(disk, stream.Options{ReadOnly: true}), older)
 	if have != older && have != newer {
 		t.Fatalf("H2: the backup has steps %v, want %v or %v", have, older, newer)
 	}
-	kit.Eq(t, "H2: opened for writing", checkBackup(t, "/backup", stream.Options{FS: disk.Crash()}, have), have)
+	kit.Eq(t, "H2: opened for writing", checkBackup(t, "/backup", *internals.OnFS(disk.Crash(), stream.Options{}), have), have)
 }
 
 // A power cut or a kill at any operation leaves the older backup or the new one, and the next backup succeeds. (H2)
@@ -85,7 +86,7 @@ func TestBackupSurvivesEveryCut(t *testing.T) {
 	kit.Slow(t)
 	r := kit.Rand(t)
 	disk := newDisk(r.Uint64())
-	w := newBackupLoad(t, "/data", stream.Options{FS: disk})
+	w := newBackupLoad(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	var older backupSteps
 	for round := range 3 {
 		newer := w.run(t, 7)
@@ -103,7 +104,7 @@ func TestBackupSurvivesEveryCut(t *testing.T) {
 		checkInterrupted(t, disk.Cut(vfs.Cut{}), newer, newer)
 		for _, image := range images {
 			checkInterrupted(t, image, older, newer)
-			eng := kit.Must(stream.Open("/data", &stream.Options{FS: image}))(t)
+			eng := kit.Must(stream.Open("/data", internals.OnFS(image, stream.Options{})))(t)
 			if _, err := image.Stat("/data/backup.links"); err == nil {
 				t.Fatal("H2: Open has left the links of a backup")
 			}
@@ -120,7 +121,7 @@ func TestBackupSurvivesFailingOperations(t *testing.T) {
 	kit.Slow(t)
 	r := kit.Rand(t)
 	disk := newDisk(r.Uint64())
-	w := newBackupLoad(t, "/data", stream.Options{FS: disk})
+	w := newBackupLoad(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	older := w.run(t, 10)
 	for at := int64(1); ; at += 1 + r.Int64N(int64(2*backupEvery()-1)) {
 		kit.Check(t, w.eng.Backup(t.Context(), "/backup"))
@@ -159,7 +160,7 @@ func TestBackupSurvivesFailingOperations(t *testing.T) {
 // transactions that are decided and lack markers. (H4)
 func TestReadOnlyReadsCommittedAfterAKill(t *testing.T) {
 	disk := vfs.NewSim(1)
-	w := newBackupLoad(t, "/data", stream.Options{FS: disk})
+	w := newBackupLoad(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	acked := w.run(t, 4)
 	var images []*vfs.Sim
 	disk.OnOp(func(op vfs.Op) {
@@ -174,7 +175,7 @@ func TestReadOnlyReadsCommittedAfterAKill(t *testing.T) {
 	for _, image := range images {
 		var seen [2][]int64
 		for i := range seen {
-			c := backupCheck{t, kit.Must(stream.Open("/data", &stream.Options{FS: image, ReadOnly: i == 0}))(t)}
+			c := backupCheck{t, kit.Must(stream.Open("/data", internals.OnFS(image, stream.Options{ReadOnly: i == 0})))(t)}
 			n := c.last("left")
 			c.within("left", n, acked[txnWorker], 1<<62)
 			seen[i] = append(c.read("right"), n)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -19,7 +20,7 @@ const oldJournal = "journal"
 // makeOldJournalDir creates that directory at dir, and returns what its engine had acknowledged.
 func makeOldJournalDir(t *testing.T, dir string) map[string]oldPart {
 	ctx, disk := hangContext(t), vfs.NewSim(1)
-	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour}))(t)
+	eng := kit.Must(stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1, SyncInterval: time.Hour})))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	fills := []func(*testing.T, *stream.Engine){fillForViews, fillOld, fillOldMember, fillOldQueue, fillOldJobs}
 	for _, fill := range fills {

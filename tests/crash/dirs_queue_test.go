@@ -72,10 +72,9 @@ func wantOldQueue(t *testing.T, eng *stream.Engine) {
 		[]int64{g.Offsets[part(oldNamed, 0)].Offset, q.Ready, q.InWork, q.Waiting, q.Dead},
 		[]int64{1, oldLast - 4, 0, 1, 1})
 	var dead []string
-	//lint:ignore SA1019 deprecated calls have to keep working
-	for d, err := range eng.Admin().DeadLetters(ctx, oldQueue) {
+	for d, err := range eng.Jobs(oldQueue).List(ctx, deadJobs) {
 		kit.Check(t, err)
-		dead = append(dead, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.Reason))
+		dead = append(dead, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.LastError))
 	}
 	kit.Eq(t, "F15: dead letters", dead, []string{"number 2#1 no such user"})
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -211,8 +212,8 @@ func (e *events) err() error {
 // open opens an engine. With failing, its partitions may fail.
 func (s *engineShape) open(disk *vfs.Sim, failing bool) (*stream.Engine, *events, error) {
 	ev := &events{}
-	eng, err := stream.Open(engineDir, &stream.Options{
-		FS: disk, SyncInterval: s.SyncInterval, SyncBytes: s.SyncBytes, MinFree: -1,
+	eng, err := stream.Open(engineDir, internals.OnFS(disk, stream.Options{
+		SyncInterval: s.SyncInterval, SyncBytes: s.SyncBytes, MinFree: -1,
 		CleanInterval: s.CleanInterval, CleanMemory: s.CleanMemory, CleanRate: -1,
 		Events: stream.Events{
 			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, err error) {
@@ -239,6 +240,6 @@ func (s *engineShape) open(disk *vfs.Sim, failing bool) (*stream.Engine, *events
 				ev.add(fmt.Errorf("A10/A12: %s of %v cannot be used: %w", file, tp, reason))
 			},
 		},
-	})
+	}))
 	return eng, ev, err
 }

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -172,8 +173,8 @@ func (x *engineFaultRun) play(ctx context.Context) (err error) {
 func inMeta(name string) bool { return (&fault{Path: "/meta/"}).matches(name) }
 
 func (x *engineFaultRun) options() *stream.Options {
-	return &stream.Options{
-		FS: x.disk, MinFree: -1, SyncInterval: 10 * time.Millisecond,
+	return internals.OnFS(x.disk, stream.Options{
+		MinFree: -1, SyncInterval: 10 * time.Millisecond,
 		Events: stream.Events{
 			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, err error) {
 				if s == stream.PartitionFailed {
@@ -198,7 +199,7 @@ func (x *engineFaultRun) options() *stream.Options {
 				}
 			},
 		},
-	}
+	})
 }
 
 func (x *engineFaultRun) meta(down bool) {

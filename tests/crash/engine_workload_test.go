@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -18,7 +19,7 @@ import (
 func TestCleanMarkGoesBeforeTheFirstAppend(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	o := &stream.Options{FS: disk, MinFree: -1}
+	o := internals.OnFS(disk, stream.Options{MinFree: -1})
 	eng, err := stream.Open(engineDir, o)
 	kit.Check(t, err)
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{}))
@@ -69,7 +70,7 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 	ctx := t.Context()
 	for _, size := range []int{10, 900, 3000} {
 		disk := vfs.NewSim(1)
-		o := &stream.Options{FS: disk, MinFree: -1}
+		o := internals.OnFS(disk, stream.Options{MinFree: -1})
 		eng, err := stream.Open(engineDir, o)
 		kit.Check(t, err)
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{SegmentBytes: 1 << 10}))
@@ -77,7 +78,7 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 		killed := disk.Crash()
 		kit.Check(t, eng.Close())
 
-		if eng, err = stream.Open(engineDir, &stream.Options{FS: killed, MinFree: -1}); err != nil {
+		if eng, err = stream.Open(engineDir, internals.OnFS(killed, stream.Options{MinFree: -1})); err != nil {
 			t.Fatal(err)
 		}
 		tp := stream.TopicPartition{Topic: "t"}
@@ -91,11 +92,11 @@ func TestCommitAfterKillIsDurable(t *testing.T) {
 		kit.Check(t, errors.Join(c.Close(ctx), eng.Close()))
 
 		var events events
-		if eng, err = stream.Open(engineDir, &stream.Options{FS: cut, MinFree: -1, Events: stream.Events{
+		if eng, err = stream.Open(engineDir, internals.OnFS(cut, stream.Options{MinFree: -1, Events: stream.Events{
 			OffsetClamped: func(_ string, _ stream.TopicPartition, from, to int64) {
 				events.add(fmt.Errorf("clamped from %d to %d", from, to))
 			},
-		}}); err != nil {
+		}})); err != nil {
 			t.Fatal(err)
 		}
 		_, err = readAll(ctx, eng, []stream.TopicPartition{tp}, 1)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/offline"
@@ -55,7 +56,7 @@ var gcQueue = stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 
 // play returns the disk after a cut at each operation from the first accepted job on.
 func (h gcHistory) play(t *testing.T, sim *vfs.Sim, seed uint64) (images []*vfs.Sim) {
 	ctx := t.Context()
-	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: sim, MinFree: -1}))(t)
+	eng := kit.Must(stream.Open(engineDir, internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", stream.TopicConfig{SegmentBytes: 1 << 10}))
 	h.produce(t, eng)
@@ -127,7 +128,7 @@ func (h gcHistory) check(t *testing.T, image *vfs.Sim, repair bool) error {
 	if repair {
 		kit.Must(findings(ctx, offline.Repair, image))(t)
 	}
-	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: image, MinFree: -1, CleanInterval: 5 * time.Minute}))(t)
+	eng := kit.Must(stream.Open(engineDir, internals.OnFS(image, stream.Options{MinFree: -1, CleanInterval: 5 * time.Minute})))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().AlterTopic(ctx, "jobs", map[string]string{"runnel.delete.finished": "true"}))
 	ran := jobsOf(t, eng, gcQueue, 6*time.Minute)

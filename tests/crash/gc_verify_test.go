@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/offline"
@@ -64,7 +65,7 @@ func crashImages(sim *vfs.Sim, seed uint64, work func()) (images []*vfs.Sim) {
 func cleanAbortedTransactions(t *testing.T, policy map[string]string, seed uint64) []*vfs.Sim {
 	ctx := t.Context()
 	sim := vfs.NewSim(seed)
-	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: sim, MinFree: -1}))(t)
+	eng := kit.Must(stream.Open(engineDir, internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", stream.TopicConfig{SegmentBytes: 1 << 10}))
 	p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "t"}))(t)
@@ -111,7 +112,7 @@ func verifyAcrossRecovery(t *testing.T, image *vfs.Sim, seed uint64) []*vfs.Sim 
 
 	var eng *stream.Engine
 	images := crashImages(image, seed, func() {
-		eng = kit.Must(stream.Open(engineDir, &stream.Options{FS: image, MinFree: -1, CleanInterval: broker.NoCleaning}))(t)
+		eng = kit.Must(stream.Open(engineDir, internals.OnFS(image, stream.Options{MinFree: -1, CleanInterval: broker.NoCleaning})))(t)
 	})
 	defer eng.Close()
 	kit.Check(t, eng.Verify(ctx, func(d *stream.CorruptError) { t.Errorf("F7: in the next run: %v", d) }))

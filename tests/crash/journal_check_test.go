@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/tool/offline"
@@ -180,7 +181,7 @@ func checkUnwritten(disk *vfs.Sim) error {
 }
 
 func readReadOnly(ctx context.Context, w *journalModel, disk *vfs.Sim, cut bool) error {
-	return errors.Join(w.verifyDir(ctx, engineDir, stream.Options{FS: disk, ReadOnly: true}, cut), checkUnwritten(disk))
+	return errors.Join(w.verifyDir(ctx, engineDir, *internals.OnFS(disk, stream.Options{ReadOnly: true}), cut), checkUnwritten(disk))
 }
 
 func readRepaired(ctx context.Context, w *journalModel, disk *vfs.Sim, cut bool) error {
@@ -199,7 +200,7 @@ func readRepaired(ctx context.Context, w *journalModel, disk *vfs.Sim, cut bool)
 			w.allowSalvage(f.TopicPartition, cut)
 		}
 	}
-	return w.verifyDir(ctx, engineDir, stream.Options{FS: disk.Cut(vfs.Cut{})}, true)
+	return w.verifyDir(ctx, engineDir, *internals.OnFS(disk.Cut(vfs.Cut{}), stream.Options{}), true)
 }
 
 // allowSalvage lets a repaired partition have the batches after a torn one, which recovery drops. Repair finds them in
@@ -234,12 +235,12 @@ func readDump(ctx context.Context, w *journalModel, disk *vfs.Sim, _ bool) error
 
 func readBackup(ctx context.Context, w *journalModel, disk *vfs.Sim, cut bool) error {
 	const backup = "/backup"
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, ReadOnly: true})
+	eng, err := stream.Open(engineDir, internals.OnFS(disk, stream.Options{ReadOnly: true}))
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(eng.Backup(ctx, backup), eng.Close(), checkNoJournal(disk, backup)); err != nil {
 		return err
 	}
-	return w.verifyDir(ctx, backup, stream.Options{FS: disk.Cut(vfs.Cut{})}, cut)
+	return w.verifyDir(ctx, backup, *internals.OnFS(disk.Cut(vfs.Cut{}), stream.Options{}), cut)
 }

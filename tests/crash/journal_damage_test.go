@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/offline"
@@ -195,7 +196,7 @@ func (d journalDamage) check(ctx context.Context, whole *journalModel, disk *vfs
 	if _, err := findings(ctx, offline.Repair, disk); err != nil {
 		return outcome, fmt.Errorf("J7: repair: %w", err)
 	}
-	if err := rest.verifyDir(ctx, engineDir, stream.Options{FS: disk.Cut(vfs.Cut{})}, true); err != nil {
+	if err := rest.verifyDir(ctx, engineDir, *internals.OnFS(disk.Cut(vfs.Cut{}), stream.Options{}), true); err != nil {
 		return outcome, fmt.Errorf("J7: after the repair of %v: %w", found, err)
 	}
 	return outcome, nil
@@ -204,9 +205,9 @@ func (d journalDamage) check(ctx context.Context, whole *journalModel, disk *vfs
 // checkOpen checks that the engine refuses the disk, or has the whole model, or reports damage and has the rest.
 func (d journalDamage) checkOpen(ctx context.Context, whole, rest journalModel, disk *vfs.Sim) (string, error) {
 	var reports events
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, Events: stream.Events{
+	eng, err := stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1, Events: stream.Events{
 		Corrupt: func(err *stream.CorruptError) { reports.add(err) },
-	}})
+	}}))
 	if isAny(err, stream.ErrCorrupt, stream.ErrUnsupported) {
 		return "refused", nil
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -365,8 +366,7 @@ func (h *linearHistory) runWithCrashes(ctx context.Context, seed uint64) (err er
 		disk.SetWriteBack([]float64{0, 0.1, 0.4}[r.IntN(3)])
 		// Yield between the end of a sync and its return. The sync does not cover what other goroutines do then.
 		var syncing atomic.Bool
-		//lint:ignore SA1019 it is deprecated for users only
-		o.FS = syncFS{disk, func(name string, done bool) {
+		hidden.Of(o).FS = syncFS{disk, func(name string, done bool) {
 			syncing.Store(isSegment(name))
 			for range 4 {
 				runtime.Gosched()

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -187,7 +188,7 @@ func TestTraceOfADeletion(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
 	// A background sync would show in the trace.
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
+	eng, err := stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1, SyncInterval: time.Hour}))
 	kit.Check(t, err)
 	defer func() {
 		if err := eng.Close(); err != nil {

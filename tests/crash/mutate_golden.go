@@ -61,8 +61,8 @@ func openQuiet(disk *vfs.Sim, ev stream.Events) (*stream.Engine, error) {
 }
 
 func openAtRate(disk *vfs.Sim, rate int64, ev stream.Events) (*stream.Engine, error) {
-	return stream.Open(engineDir, &stream.Options{FS: disk, SyncInterval: time.Hour, MinFree: -1, CleanRate: rate, Events: ev,
-		WallClock: func() time.Time { return time.UnixMilli(goldenTime) }})
+	return stream.Open(engineDir, internals.OnFS(disk, stream.Options{SyncInterval: time.Hour, MinFree: -1, CleanRate: rate, Events: ev,
+		WallClock: func() time.Time { return time.UnixMilli(goldenTime) }}))
 }
 
 // A goldenMaker drives an engine through three runs: closed cleanly, killed, and one that is still running.

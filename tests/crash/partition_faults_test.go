@@ -32,7 +32,7 @@ func TestPartitionsThatFailedTogether(t *testing.T) {
 func failTogether(ctx context.Context, seed uint64) (err error) {
 	const partitions = 8
 	disk := vfs.NewSim(seed)
-	o := &stream.Options{FS: disk, MinFree: -1}
+	o := internals.OnFS(disk, stream.Options{MinFree: -1})
 	eng, err := stream.Open(engineDir, o)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func failTogether(ctx context.Context, seed uint64) (err error) {
 func TestFailedSyncOfTheTopicID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewSim(1)
-		eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1})))(t)
 		defer eng.Close()
 		kit.Check(t, eng.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}))
 		p := kit.Must(eng.NewProducer(t.Context(), stream.ProducerConfig{}))(t)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -17,7 +18,7 @@ import (
 // user's program has too few deadlines at a time for that. (G27)
 func TestNoChildStartsWhileDeadlinesPileUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: newDisk(1), MinFree: -1, Logger: flowLogger}))(t)
+		eng := kit.Must(stream.Open(engineDir, internals.OnFS(newDisk(1), stream.Options{MinFree: -1, Logger: flowLogger})))(t)
 		defer func() { kit.Check(t, eng.Close()) }()
 		shrinkQueues(eng, 1)
 		config := job.Config{Name: "jobs", Workers: 4, Logger: flowLogger, Topic: stream.TopicConfig{Partitions: 3}}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -103,7 +104,7 @@ func (p *flowProcess) kill(cutOff func()) {
 }
 
 func (w *flowWorld) openEngine() {
-	w.eng = kit.Must(stream.Open(w.dir, &stream.Options{FS: w.disk, MinFree: -1, Logger: flowLogger}))(w)
+	w.eng = kit.Must(stream.Open(w.dir, internals.OnFS(w.disk, stream.Options{MinFree: -1, Logger: flowLogger})))(w)
 	shrinkQueues(w.eng, drawTiny(w.seed))
 }
 

@@ -100,36 +100,52 @@ func (b *recordsBoot) operate(r *rand.Rand) {
 	}
 }
 
+// redrive revives most of the dead jobs, one by one.
 func (b *recordsBoot) redrive(r *rand.Rand) {
-	var chosen []*queueJob
-	//lint:ignore SA1019 deprecated calls have to keep working
-	n, err := b.eng.Admin().Redrive(b.ctx, queueName, func(d stream.DeadLetter) (yes bool) {
-		b.observe(func(m *queueModel) {
-			j := m.onDeadLetter(&d)
-			if yes = j != nil && chance(r, 0.7); yes {
-				m.note(j, "redrive")
-				j.redriven, j.used = true, j.used|1
-				chosen = append(chosen, j)
-			}
-		})
-		return yes
+	var dead []stream.Job
+	for d, err := range b.eng.Jobs(queueName).List(b.ctx, deadJobs) {
+		if !b.succeeded("listing dead jobs", err, stream.ErrUnknownGroup) {
+			return
+		}
+		dead = append(dead, d)
+	}
+	for i := range dead {
+		if !b.redriveOne(r, &dead[i]) {
+			return
+		}
+	}
+}
+
+// redriveOne checks a dead job, and mostly revives it. It returns false after an error.
+func (b *recordsBoot) redriveOne(r *rand.Rand, d *stream.Job) bool {
+	var chosen *queueJob
+	b.observe(func(m *queueModel) {
+		if j := m.onDeadLetter(d); j != nil && chance(r, 0.7) {
+			m.note(j, "redrive")
+			j.redriven, j.used = true, j.used|1
+			chosen = j
+		}
 	})
-	if !b.succeeded("redrive", err, stream.ErrUnknownGroup) {
-		return
+	if chosen == nil {
+		return true
+	}
+	one := stream.JobFilter{States: deadJobs.States, Topic: d.Topic, Partition: &d.Partition, Offset: &d.Offset}
+	n, err := b.eng.Jobs(queueName).RunNow(b.ctx, one)
+	if !b.succeeded("redrive", err) {
+		return false
 	}
 	b.observe(func(m *queueModel) {
 		m.stats.Redriven += n
-		if n != len(chosen) {
-			m.fail("G5: Redrive counts %d of %d records", n, len(chosen))
+		if n != 1 {
+			m.fail("G5: RunNow counts %d records for one", n)
 		}
-		for _, j := range chosen {
-			m.note(j, "the redrive is durable")
-			if j.redriven { // not delivered since
-				j.last, j.used, j.redriven = nil, 1, false
-			}
+		m.note(chosen, "the redrive is durable")
+		if chosen.redriven { // not delivered since
+			chosen.last, chosen.used, chosen.redriven = nil, 1, false
 		}
-		b.maybeCrash("after Redrive")
+		b.maybeCrash("after RunNow")
 	})
+	return true
 }
 
 // A queueWorker uses one Queue value, through either Run or Receive.

@@ -10,10 +10,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+var deadJobs = stream.JobFilter{States: []stream.JobState{stream.JobDead}}
+
 // A queueView is what an engine at rest shows of a queue and its topics.
 type queueView struct {
-	//lint:ignore SA1019 deprecated calls have to keep working
-	dead    []stream.DeadLetter
+	dead    []stream.Job
 	records map[stream.TopicPartition][]stream.Record // committed ones
 }
 
@@ -22,8 +23,7 @@ type queueView struct {
 func viewQueue(
 	ctx context.Context, eng *stream.Engine, awaitRest func(), tps ...stream.TopicPartition,
 ) (v queueView, err error) {
-	//lint:ignore SA1019 deprecated calls have to keep working
-	for d, err := range eng.Admin().DeadLetters(ctx, queueName) {
+	for d, err := range eng.Jobs(queueName).List(ctx, deadJobs) {
 		if err != nil {
 			return v, fmt.Errorf("G1: dead letters: %w", err)
 		}
@@ -86,7 +86,7 @@ func (m *queueModel) checkView(v queueView, idle bool) {
 			m.failJob(j, "G1: listed twice")
 		}
 		dead[j] = true
-		if m.deadLetter != "" && !copied[queueCopy{j, fmt.Sprint(d.Attempts), d.Reason}] {
+		if m.deadLetter != "" && !copied[queueCopy{j, fmt.Sprint(d.Attempts), d.LastError}] {
 			m.failJob(j, "G7: dead without a copy")
 		}
 	}

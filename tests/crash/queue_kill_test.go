@@ -239,9 +239,8 @@ type queueKillModel struct {
 	attempts          map[queuePosition]int
 	accepted, durable map[queuePosition]bool
 	idle              bool
-	//lint:ignore SA1019 deprecated calls have to keep working
-	dead  []stream.DeadLetter // as of the last check
-	stats LoopStats
+	dead              []stream.Job // as of the last check
+	stats             LoopStats
 }
 
 func (m *queueKillModel) onPowerCut() {}
@@ -311,10 +310,10 @@ func (m *queueKillModel) check(dir string, _ *rand.Rand, _ bool) error {
 	for _, d := range v.dead {
 		at := positionOf(&d.Record)
 		dead[at] = true
-		rejected := d.Reason == "rejected" && string(d.Value) == d.Reason
-		if m.durable[at] || d.Reason == "" || d.Attempts < m.attempts[at] || !rejected && d.Attempts < m.maxAttempts {
+		rejected := d.LastError == "rejected" && string(d.Value) == d.LastError
+		if m.durable[at] || d.LastError == "" || d.Attempts < m.attempts[at] || !rejected && d.Attempts < m.maxAttempts {
 			return fmt.Errorf("G1: %v (%s, attempt %d, accepted: %t) is dead after %d attempts: %q",
-				at, d.Value, m.attempts[at], m.durable[at], d.Attempts, d.Reason)
+				at, d.Value, m.attempts[at], m.durable[at], d.Attempts, d.LastError)
 		}
 	}
 	for _, rs := range v.records {

@@ -272,24 +272,22 @@ func (m *queueModel) onEnd(how string, clean bool) {
 }
 
 // onDeadLetter checks that a job may be dead, with this reason and number of attempts. It returns the job or nil.
-//
-//lint:ignore SA1019 deprecated calls have to keep working
-func (m *queueModel) onDeadLetter(d *stream.DeadLetter) *queueJob {
+func (m *queueModel) onDeadLetter(d *stream.Job) *queueJob {
 	j := m.jobOf(&d.Record)
 	if j == nil {
 		return nil
 	}
-	m.note(j, "dead after %d attempts: %q", d.Attempts, d.Reason)
+	m.note(j, "dead after %d attempts: %q", d.Attempts, d.LastError)
 	l := j.last
 	seen := l != nil && l.attempt == d.Attempts
 	switch {
 	case j.used>>d.Attempts&1 == 0:
 		m.failJob(j, "G4: dead, but the possible numbers of attempts are the bits of %b", j.used)
-	case d.Reason == "" || d.Time.IsZero():
+	case d.LastError == "" || d.Ended.IsZero():
 		m.failJob(j, "G1: dead without a reason or time")
 	case m.holds(l):
 		m.failJob(j, "G3: dead while its lease holds")
-	case seen && m.fatal(l) && strings.Contains(d.Reason, l.reason):
+	case seen && m.fatal(l) && strings.Contains(d.LastError, l.reason):
 	case !m.exhausted(d.Attempts):
 		m.failJob(j, "G1: dead before its last attempt")
 	case j.redriven:

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/livedir"
@@ -180,10 +181,10 @@ func viewDirs(t *testing.T, home string, more ...func(*testing.T, *stream.Engine
 	ground := vfs.NewDisk()
 	defer ground.Close()
 	compacted := make(chan struct{}, 1000)
-	eng := openAt(t, live, stream.Options{
-		FS: notifyFS{ground, compacting}, MinFree: -1, CleanInterval: time.Millisecond, CleanRate: -1,
+	eng := openAt(t, live, *internals.OnFS(notifyFS{ground, compacting}, stream.Options{
+		MinFree: -1, CleanInterval: time.Millisecond, CleanRate: -1,
 		Events: stream.Events{Compacted: func(stream.TopicPartition, int64, int64, int64, int64) { compacted <- struct{}{} }},
-	})
+	}))
 	fillForViews(t, eng)
 	for _, fill := range more {
 		fill(t, eng)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -151,7 +152,7 @@ func (im lifeImage) check(t *testing.T, s *site) {
 
 // checkWithoutRemote checks that the directory has its old data or all that it has downloaded, if it opens at all.
 func (im lifeImage) checkWithoutRemote(t *testing.T) {
-	eng, err := stream.Open(engineDir, &stream.Options{FS: im.disk.Crash()})
+	eng, err := stream.Open(engineDir, internals.OnFS(im.disk.Crash(), stream.Options{}))
 	if err != nil {
 		return
 	}

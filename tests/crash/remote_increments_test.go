@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -259,7 +260,7 @@ func (h *remoteHistory) check(state *storedState) {
 
 // checkNotBehind checks that a directory has the steps of its copy, also those whose workers do not wait for a sync.
 func checkNotBehind(t *testing.T, disk *vfs.Sim, copied remoteSteps) {
-	c := backupCheck{t, kit.Must(stream.Open(engineDir, &stream.Options{FS: disk}))(t)}
+	c := backupCheck{t, kit.Must(stream.Open(engineDir, internals.OnFS(disk, stream.Options{})))(t)}
 	defer func() { kit.Check(t, c.eng.Close()) }()
 	for topic, least := range map[string]int64{
 		"second": copied[chainWorker], "left": copied[txnWorker], "done": copied[jobWorker],

@@ -90,11 +90,11 @@ func (s *site) instanceOn(disk *vfs.Sim, r stream.Remote) *instance {
 	in := &instance{t: s.t, disk: disk, view: s.store.View(), takenOver: make(chan bool, 2)}
 	in.ctx, in.cancel = context.WithCancel(s.t.Context())
 	r.Store = in.view
-	in.options = stream.Options{
-		FS: disk, Remote: &r, WallClock: s.now, LockTimeout: standByForever, CleanRate: -1, AutoCreate: &noteTopic,
+	in.options = *internals.OnFS(disk, stream.Options{
+		Remote: &r, WallClock: s.now, LockTimeout: standByForever, CleanRate: -1, AutoCreate: &noteTopic,
 		Logger: slog.New(slog.NewTextHandler(&in.log, nil)),
 		Events: stream.Events{TakenOver: func(handedOver bool) { in.takenOver <- handedOver }},
-	}
+	})
 	s.instances = append(s.instances, in)
 	return in
 }
@@ -212,7 +212,7 @@ func (in *instance) notes() []int64 { return readNotes(in.t, in.eng) }
 // notesIn verifies a directory and returns its notes. It does not change the disk.
 func notesIn(t *testing.T, disk *vfs.Sim, dir string) []int64 {
 	t.Helper()
-	eng := kit.Must(stream.Open(dir, &stream.Options{FS: disk.Crash()}))(t)
+	eng := kit.Must(stream.Open(dir, internals.OnFS(disk.Crash(), stream.Options{})))(t)
 	defer func() { kit.Check(t, eng.Close()) }()
 	kit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Errorf("R1: %v", d) }))
 	return readNotes(t, eng)

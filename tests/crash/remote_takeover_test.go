@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -358,8 +359,7 @@ func TestRemoteWriterWithAStuckDisk(t *testing.T) {
 			writer := s.instance(stream.Remote{Sync: isSync})
 			writer.options.CleanInterval = time.Hour // the cleaner's wait for the log would stop virtual time
 			disk := &stallingFS{FS: writer.disk}
-			//lint:ignore SA1019 this disk injects faults
-			writer.options.FS = disk
+			hidden.Of(&writer.options).FS = disk
 			kit.Check(t, writer.open().confirm(1))
 			standby := s.instance(stream.Remote{Sync: isSync}).standBy()
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -244,8 +245,7 @@ func TestRemoteReadsInvalidBytesAgain(t *testing.T) {
 	withSite(t, func(t *testing.T, s *site) {
 		writer := s.instance(stream.Remote{})
 		disk := &misreadingFS{FS: writer.disk}
-		//lint:ignore SA1019 this disk injects faults
-		writer.options.FS = disk
+		hidden.Of(&writer.options).FS = disk
 		kit.Check(t, writer.open().confirm(1))
 		disk.isArmed.Store(true)
 		kit.Check(t, writer.confirm(2))

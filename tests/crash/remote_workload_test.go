@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -146,7 +147,7 @@ func (w *remoteLoad) task(n int64) error {
 // checkRemoteLoad is checkBackup for a remoteLoad. It does not change the disk.
 func checkRemoteLoad(t *testing.T, disk *vfs.Sim, dir string, acked remoteSteps) (have remoteSteps) {
 	t.Helper()
-	o := stream.Options{FS: disk.Crash(), CleanRate: -1}
+	o := *internals.OnFS(disk.Crash(), stream.Options{CleanRate: -1})
 	shared := checkBackup(t, dir, o, backupSteps(acked[:backupWorkers]), func(c backupCheck) {
 		output := c.last("output")
 		c.within("input", c.last("input"), output, output+1)

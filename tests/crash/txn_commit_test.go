@@ -20,7 +20,7 @@ import (
 func TestOrderOfACommit(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	eng := kit.Must(stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour}))(t)
+	eng := kit.Must(stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1, SyncInterval: time.Hour})))(t)
 	defer eng.Close()
 	internals.Broker(eng).Injection.SuspendJournal(true)
 	for name, n := range map[string]int{"a": 2, "b": 1} {

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -437,7 +438,7 @@ func lostMarker(t *testing.T, first, second bool) {
 		kit.Check(t, err)
 	}
 	disk := vfs.NewSim(1)
-	eng, err := stream.Open(engineDir, &stream.Options{FS: disk, MinFree: -1, SyncInterval: time.Hour})
+	eng, err := stream.Open(engineDir, internals.OnFS(disk, stream.Options{MinFree: -1, SyncInterval: time.Hour}))
 	check(err)
 	defer func() { check(eng.Close()) }()
 	check(eng.Admin().CreateTopic(ctx, "a", stream.TopicConfig{Partitions: 1}))

@@ -40,7 +40,7 @@ func TestPowerCutTakesNoRecordThatWasRead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const perWriter = 4
 			disk := vfs.NewSim(r.Uint64())
-			eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
+			eng := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1})))(t)
 			defer eng.Close()
 			internals.Broker(eng).Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
 				time.Sleep(5 * time.Millisecond)
@@ -69,7 +69,7 @@ func TestPowerCutTakesNoRecordThatWasRead(t *testing.T) {
 			var read []string
 			for len(read) < 2*len(syncedSends)*perWriter {
 				read = append(read, rig.Poll(t, c, 100)...)
-				after := kit.Must(stream.Open("/data", &stream.Options{FS: disk.Cut(vfs.Cut{}), MinFree: -1}))(t)
+				after := kit.Must(stream.Open("/data", internals.OnFS(disk.Cut(vfs.Cut{}), stream.Options{MinFree: -1})))(t)
 				kept := rig.Values(rig.ReadAll(t, after, rig.TP("orders", 0), rig.TP("orders", 1)))
 				kit.Check(t, after.Close())
 				for _, order := range read {

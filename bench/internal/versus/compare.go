@@ -15,8 +15,7 @@ import (
 // adapters that need it.
 var features = []struct{ dir, code, tagWithout string }{
 	{"stream", "NewQueue(", "noqueue"},
-	{"stream/job", "package job", "nojob"},
-	{"stream/job", "func Try[", "notry"},
+	{"stream/job", "func Try[", "nojob"},
 	{"stream/outbox", "package outbox", "nooutbox"},
 	{"stream/cluster", "FullQueues", "nofullqueues"},
 	{"stream/state", "package state", "nostate"},

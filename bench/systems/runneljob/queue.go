@@ -63,7 +63,7 @@ func (q *queue) run(ctx context.Context, j *job.Job[args]) error {
 		return j.Finish(ctx, nil, record)
 	case q.style == store.Steps:
 		for i := range store.Stages {
-			if err := step(ctx, strconv.Itoa(i), func(context.Context) (int, error) { return i, nil }); err != nil {
+			if _, err := job.Try(ctx, strconv.Itoa(i), job.Retry{}, func(context.Context) (int, error) { return i, nil }); err != nil {
 				return err
 			}
 		}

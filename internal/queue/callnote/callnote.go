@@ -11,7 +11,7 @@ import (
 
 // The verbs, with which the names of notes begin.
 const (
-	Step    = "step" // the value of Try or Step
+	Step    = "step" // the value of Try
 	Try     = "try"  // the Failures of a Try
 	Sleep   = "sleep"
 	Await   = "await"

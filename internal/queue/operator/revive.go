@@ -9,12 +9,11 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
-	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// Revival is a running call of RunNow or Redrive.
+// Revival is a running call of RunNow.
 type Revival struct {
 	operator *Operator
 	selects  func(*ledger.Partition, jobtable.Job) bool
@@ -44,39 +43,6 @@ func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	}
 	more, parentsErr := r.reviveParents(ctx)
 	return n + more, cmp.Or(err, parentsErr)
-}
-
-// Redrive revives the dead jobs for which only returns true, as RunNow does. If only is nil, it revives all dead jobs. only is called
-// without locks.
-func (o *Operator) Redrive(ctx context.Context, only func(query.Job) bool) (n int64, first error) {
-	dead := query.Filter{States: rules.DeadStates}
-	if only == nil || o.queue.IsReadOnly {
-		return o.RunNow(ctx, dead)
-	}
-
-	if err := o.awaitHistory(ctx, &dead); err != nil {
-		return 0, err
-	}
-	o.classifyForRevival(ctx, &dead)
-	var chosen []query.Job // all are chosen first, since only the last of an id may come back
-	isChosen := map[ledger.Place]bool{}
-	for job, err := range o.reader.Scan(ctx, query.Query{Filter: dead}) {
-		first = cmp.Or(first, err)
-		if err == nil && only(job) {
-			job.Record = records.Record{}
-			chosen = append(chosen, job)
-			isChosen[job.Place()] = true
-		}
-	}
-
-	r := Revival{operator: o, selects: func(p *ledger.Partition, job jobtable.Job) bool { return isChosen[p.Place(job.Offset)] }}
-	for i := range chosen {
-		changed, err := o.changeIfStillDead(ctx, &chosen[i], r.runOrDefer)
-		first = cmp.Or(first, err)
-		n += changed
-	}
-	more, err := r.reviveParents(ctx)
-	return n + more, cmp.Or(first, err)
 }
 
 // awaitHistory waits for the history if a filter may select several dead jobs of an id, and those may have undos. Without the history,

@@ -9,6 +9,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -71,9 +73,9 @@ func (g *Dir) Run(fn func(t *testing.T, g *Dir)) {
 // Open applies change to the options and opens the engine.
 func (g *Dir) Open(change ...func(*stream.Options)) *stream.Engine {
 	g.T.Helper()
-	o := stream.Options{FS: g.FS, MinFree: -1}
+	o := *internals.OnFS(g.FS, stream.Options{MinFree: -1})
 	if g.Disk {
-		o.FS = nil
+		hidden.Of(&o).FS = nil
 	}
 	for _, f := range change {
 		f(&o)

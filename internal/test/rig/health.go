@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -56,7 +57,7 @@ func InBubble(
 ) {
 	synctest.Test(t, func(t *testing.T) {
 		sim, seen := vfs.NewSim(1), &States{}
-		o := stream.Options{FS: sim, MinFree: -1, SyncInterval: 24 * time.Hour, Events: seen.events()}
+		o := *internals.OnFS(sim, stream.Options{MinFree: -1, SyncInterval: 24 * time.Hour, Events: seen.events()})
 		if change != nil {
 			change(&o)
 		}
@@ -77,7 +78,7 @@ func Health(t *testing.T, eng *stream.Engine, part stream.TopicPartition) stream
 // Failing makes operations of these kinds on files that have part in their name fail. The engine does without its
 // journal from then on, so that the next call meets the failure.
 func Failing(eng *stream.Engine, sim *vfs.Sim, part string, kinds ...vfs.OpKind) {
-	eng.Broker().SuspendJournal(true)
+	internals.Broker(eng).SuspendJournal(true)
 	sim.Inject(func(op vfs.Op) error {
 		for _, k := range kinds {
 			if op.Kind == k && strings.Contains(op.Name, part) {

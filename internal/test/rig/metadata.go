@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -45,7 +46,7 @@ func WithMetaFixture(t *testing.T, fn func(f *MetaFixture)) {
 				Fill(t, f.Eng, p, i, i+1)
 			}
 			f.CommitAll(p, 5)
-			id := kit.Must(f.Eng.Broker().Topic(p.Topic))(t).ID()
+			id := kit.Must(internals.Broker(f.Eng).Topic(p.Topic))(t).ID()
 			f.Prefix[p] = "\x02" + string(id[:]) + "\x00\x00\x00\x00"
 		}
 		if f.Prefix[f.A] > f.Prefix[f.B] {
@@ -67,11 +68,11 @@ func (f *MetaFixture) Open(change ...func(*stream.Options)) {
 	f.Helper()
 	f.Close()
 	f.Events.Store(0)
-	o := stream.Options{FS: f.Sim, MinFree: -1, Events: stream.Events{
+	o := *internals.OnFS(f.Sim, stream.Options{MinFree: -1, Events: stream.Events{
 		Corrupt:    func(*stream.CorruptError) { f.Events.Add(1) },
 		MetaFailed: func(err error) { f.Errorf("the store has stopped: %v", err) },
 		TailCut:    func(p stream.TopicPartition, _, _ int64, _ string) { f.Errorf("%s was cut", p) },
-	}}
+	}})
 	for _, c := range change {
 		c(&o)
 	}

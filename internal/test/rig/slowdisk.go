@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -75,8 +76,8 @@ func OnSlowDisk(t *testing.T, partitions int, fn func(t *testing.T, d *SlowDisk,
 	synctest.Test(t, func(t *testing.T) {
 		t.Helper()
 		d := &SlowDisk{Sim: vfs.NewSim(1)}
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: Forever}))(t)
-		eng.Broker().SuspendJournal(true)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(d, stream.Options{MinFree: -1, SyncInterval: Forever})))(t)
+		internals.Broker(eng).SuspendJournal(true)
 		defer func() {
 			d.OnSync(nil)
 			d.Inject(nil)

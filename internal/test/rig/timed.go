@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -122,7 +123,7 @@ func (g *TimedDir) wall() time.Time {
 
 func (g *TimedDir) Open(change ...func(*stream.Options)) *stream.Engine {
 	g.T.Helper()
-	o := stream.Options{FS: g.FS, MinFree: -1, Events: g.Seen.Events(), WallClock: g.wall}
+	o := *internals.OnFS(g.FS, stream.Options{MinFree: -1, Events: g.Seen.Events(), WallClock: g.wall})
 	for _, f := range change {
 		f(&o)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -31,7 +32,7 @@ type disk struct {
 func newDisk(t *testing.T) disk { return disk{vfs.NewSim(1), t} }
 
 func (d disk) open() (*stream.Engine, error) {
-	return stream.Open("data", &stream.Options{FS: d.Sim, SyncInterval: time.Hour, MinFree: -1})
+	return stream.Open("data", internals.OnFS(d.Sim, stream.Options{SyncInterval: time.Hour, MinFree: -1}))
 }
 
 func (d disk) engine(fn func(e *stream.Engine)) {

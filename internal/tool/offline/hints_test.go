@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -19,7 +20,7 @@ func TestPowerCutWithManyPartitions(t *testing.T) {
 func cutManyPartitions(t *testing.T, quickClose bool) {
 	const partitions = 300
 	d := newDisk(t)
-	e := kit.Must(stream.Open("data", &stream.Options{FS: d, QuickClose: quickClose}))(t)
+	e := kit.Must(stream.Open("data", internals.OnFS(d, stream.Options{QuickClose: quickClose})))(t)
 	kit.Check(t, e.Admin().CreateTopic(t.Context(), "many", stream.TopicConfig{Partitions: partitions}))
 	config := stream.ProducerConfig{Acks: stream.AcksWritten, Partitioner: stream.RoundRobinPartitioner()}
 	rs := make([]stream.Record, 3*partitions)

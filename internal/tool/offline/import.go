@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
@@ -66,7 +67,7 @@ func Import(ctx context.Context, o ImportOptions, sources []*Source) (err error)
 	}
 
 	// An engine creates or recovers the directory, and removes what an interrupted import has left.
-	eng, err := stream.Open(o.Dir, &stream.Options{FS: o.FS})
+	eng, err := stream.Open(o.Dir, internals.OnFS(o.FS, stream.Options{}))
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,6 @@ var ErrShareGroup = fmt.Errorf("%w: Kafka knows only the backlog of a share grou
 type jobsRequest interface{ queueName() Text }
 
 func (req JobRequest) queueName() Text     { return req.Group }
-func (req DeadRequest) queueName() Text    { return req.Group }
 func (req JobPageRequest) queueName() Text { return req.Group }
 func (req OneJob) queueName() Text         { return req.Group }
 func (req QueuePause) queueName() Text     { return req.Group }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -170,7 +171,7 @@ func TestConsumeFollowsTopicsBesideAProgram(t *testing.T) {
 }
 
 func openOn(t *testing.T, disk vfs.FS, readOnly bool) *stream.Engine {
-	e := kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1, ReadOnly: readOnly}))(t)
+	e := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1, ReadOnly: readOnly})))(t)
 	t.Cleanup(func() { kit.Check(t, e.Close()) })
 	return e
 }

@@ -2,19 +2,14 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The operations on queues. Redrive sends its result also before an error.
-var (
-	ListQueues  = defineOnBackend("queues.list", ReadAll, listQueues)
-	DeadLetters = defineOnJobs("queues.dead_letters", ReadAll, deadLetters)
-	Redrive     = defineOnJobs("queues.redrive", Write, redrive)
-)
+// ListQueues describes one queue, or all.
+var ListQueues = defineOnBackend("queues.list", ReadAll, listQueues)
 
 // Queue describes a queue; see stream.QueueInfo.
 type Queue struct {
@@ -120,58 +115,4 @@ func listQueues(ctx context.Context, b backendClient, req GroupRequest, out Out[
 		}
 	}
 	return err
-}
-
-// DeadRequest selects the dead records of a queue that match all the fields that are set.
-type DeadRequest struct {
-	Group     Text   `json:"group"`
-	Topic     string `json:"topic,omitzero"`
-	Partition *int32 `json:"partition,omitzero"`
-	Offset    *int64 `json:"offset,omitzero"`
-	Reason    string `json:"reason,omitzero"` // a part of it
-}
-
-func (req DeadRequest) filter() stream.JobFilter {
-	return stream.JobFilter{
-		States: []stream.JobState{stream.JobDead},
-		Topic:  req.Topic, Partition: req.Partition, Offset: req.Offset, Error: req.Reason,
-	}
-}
-
-// DeadLetter is a record that a queue has given up.
-type DeadLetter struct {
-	Topic    string `json:"topic"`
-	Record   Record `json:"record"`
-	Reason   string `json:"reason"`
-	Time     int64  `json:"time"` // of the last failure, in ms since 1970
-	Attempts int    `json:"attempts"`
-}
-
-func deadLetters(ctx context.Context, b backendClient, req DeadRequest, out Out[DeadLetter]) error {
-	var failed failures
-	for d, err := range b.jobs(req.Group).List(ctx, req.filter()) {
-		failed.add(err)
-		if err != nil {
-			continue
-		}
-		if err := out.Send(DeadLetter{d.Topic, RecordOf(&d.Record), d.LastError, d.Ended.UnixMilli(), d.Attempts}); err != nil {
-			return err
-		}
-	}
-	return failed.err()
-}
-
-// Redriven is the result of Redrive.
-type Redriven struct {
-	Group   Text `json:"group"`
-	Records int  `json:"redriven"`
-}
-
-func redrive(ctx context.Context, b backendClient, req DeadRequest, out Out[Redriven]) error {
-	countRepeats(ctx, b, req.Group, req.filter(), out)
-	n, err := b.jobs(req.Group).RunNow(ctx, req.filter())
-	if err != nil && n == 0 {
-		return err
-	}
-	return errors.Join(err, out.Send(Redriven{req.Group, n}))
 }

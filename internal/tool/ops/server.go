@@ -31,7 +31,7 @@ const (
 // pausable are the operations without a replyTimeout, since users read their output in pagers. While paused, they hold no more
 // resources than an idle consumer.
 var pausable = map[string]bool{
-	"consume": true, "queues.dead_letters": true, "queues.jobs": true, "topics.describe": true, "search": true,
+	"consume": true, "queues.jobs": true, "topics.describe": true, "search": true,
 	"state.history": true,
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -12,10 +13,10 @@ import (
 // A running engine judges a derived file as the offline check does: zeros after a crash are a note, noise is damage.
 func TestVerifyTornSnapshot(t *testing.T) {
 	disk := vfs.NewSim(1)
-	first := kit.Must(stream.Open("data", &stream.Options{FS: disk}))(t)
+	first := kit.Must(stream.Open("data", internals.OnFS(disk, stream.Options{})))(t)
 	disk = disk.Crash()
 	kit.Check(t, first.Close())
-	e := kit.Must(stream.Open("data", &stream.Options{FS: disk}))(t)
+	e := kit.Must(stream.Open("data", internals.OnFS(disk, stream.Options{})))(t)
 	defer e.Close()
 	kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{SegmentBytes: 1 << 10}))
 	for range 2 {

@@ -49,11 +49,11 @@ func TestQueuesOnEachBackend(t *testing.T) {
 			kit.Eq(t, "names", kit.Must(all(v, ops.GroupNames, ops.GroupRequest{Queue: true}))(t), []ops.Text{"mail"})
 			kit.Eq(t, "dead", result(t, v, ops.ListQueues, queue).Dead, 1)
 			kit.Eq(t, "explained", result(t, v, ops.ExplainGroups, queue).Topic, "jobs")
-			kit.Eq(t, "reason", result(t, v, ops.DeadLetters, ops.DeadRequest{Group: "mail"}).Reason, "no ink")
+			kit.Eq(t, "reason", result(t, v, ops.ListJobs, job).LastError, "no ink")
 			signal := ops.SignalRequest{Group: "mail", ID: "order-7", Name: "go"}
 			kit.Eq(t, "first signal", result(t, v, ops.SignalJob, signal).IsRepeat, false)
 			kit.Eq(t, "second signal", result(t, v, ops.SignalJob, signal).IsRepeat, true)
-			kit.Eq(t, "redriven", result(t, v, ops.Redrive, ops.DeadRequest{Group: "mail"}).Records, 1)
+			kit.Eq(t, "revived", result(t, v, ops.RunJobsNow, job).Jobs, 1)
 			job.Due = time.Now().Add(time.Hour).UnixMilli()
 			kit.Eq(t, "moved", result(t, v, ops.RescheduleJobs, job).Jobs, 1)
 			kit.Eq(t, "hastened", result(t, v, ops.RunJobsNow, job).Jobs, 1)

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -645,10 +647,10 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			sim := vfs.NewSim(seed)
 			clamped := 0
-			o := stream.Options{
-				FS: sim, MinFree: -1, SyncInterval: rig.Forever,
+			o := *internals.OnFS(sim, stream.Options{
+				MinFree: -1, SyncInterval: rig.Forever,
 				Events: stream.Events{OffsetClamped: func(string, stream.TopicPartition, int64, int64) { clamped++ }},
-			}
+			})
 			eng := kit.Must(stream.Open("/data", &o))(t)
 			rig.Create(t, eng, "a", 2)
 			ms := []*rig.GroupMember{
@@ -677,7 +679,7 @@ func TestCommittedOffsetNeverLeadsItsLog(t *testing.T) {
 				}
 			}
 			kit.Check(t, eng.Close())
-			o.FS = cut
+			hidden.Of(&o).FS = cut
 			eng = kit.Must(stream.Open("/data", &o))(t)
 			defer func() { kit.Check(t, eng.Close()) }()
 			m := rig.NewMember(t, eng, stream.ConsumerConfig{})

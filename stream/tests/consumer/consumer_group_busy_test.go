@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -243,7 +244,7 @@ func TestJoinMovesOnlyItsShare(t *testing.T) {
 func TestIdleGroupCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 		defer eng.Close()
 		rig.Create(t, eng, "a", 20)
 		for i := range 10 {
@@ -259,7 +260,7 @@ func TestIdleGroupCostsNothing(t *testing.T) {
 		visit()
 		time.Sleep(time.Hour)
 		kit.Eq(t, "disk operations", ops.Load(), 0)
-		kit.Eq(t, "no timer runs", eng.Broker().Wheel().Idle(), true)
+		kit.Eq(t, "no timer runs", internals.Broker(eng).Wheel().Idle(), true)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -76,13 +77,13 @@ func groupOfOne(t *testing.T) (*stream.Engine, stream.Consumer) {
 // pollWithHook polls, and runs call before the group step number at.
 func pollWithHook(t *testing.T, e *stream.Engine, c stream.Consumer, at int, call func()) error {
 	steps := 0
-	e.Broker().Injection.BeforeGroupStep = func() {
+	internals.Broker(e).Injection.BeforeGroupStep = func() {
 		if steps == at {
 			call()
 		}
 		steps++
 	}
-	defer func() { e.Broker().Injection.BeforeGroupStep = nil }()
+	defer func() { internals.Broker(e).Injection.BeforeGroupStep = nil }()
 	_, err := c.Poll(t.Context(), 1)
 	return err
 }

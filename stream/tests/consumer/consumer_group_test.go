@@ -13,6 +13,7 @@ import (
 
 	pebble "github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -470,7 +471,7 @@ func TestEngineCloseEndsMembers(t *testing.T) {
 func TestMembersWaitForAStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 		defer eng.Close()
 		rig.Create(t, eng, "a", 4)
 		var ms []stream.Consumer
@@ -562,7 +563,7 @@ func (f slowStoreFile) SyncData() error {
 func TestGroupsOnASlowStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := slowStore{vfs.NewSim(1), new(atomic.Int64)}
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1})))(t)
 		defer func() { kit.Check(t, eng.Close()) }()
 		rig.Create(t, eng, "a", 4)
 		rig.Fill(t, eng, rig.TP("a", 0), 0, 3)

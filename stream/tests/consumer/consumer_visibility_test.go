@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -55,7 +56,7 @@ func TestRecordIsVisibleAfterItsProducerGaveUp(t *testing.T) {
 	rig.OnSlowDisk(t, 1, func(t *testing.T, _ *rig.SlowDisk, eng *stream.Engine) {
 		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, MaxWait: time.Second})
 		var refuses atomic.Bool
-		eng.Broker().Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
+		internals.Broker(eng).Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
 			if refuses.Swap(false) {
 				return context.Canceled
 			}
@@ -119,9 +120,9 @@ func TestConsumerDoesNotWaitForASyncOnABrokenDisk(t *testing.T) {
 func TestVisibilityDoesNotWaitForTheRemoteCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		link := memstore.New().View()
-		eng := kit.Must(stream.Open("/data", &stream.Options{
-			FS: vfs.NewMemory(), MinFree: -1, Remote: &stream.Remote{Store: link, Sync: true},
-		}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(vfs.NewMemory(), stream.Options{
+			MinFree: -1, Remote: &stream.Remote{Store: link, Sync: true},
+		})))(t)
 		defer eng.Close()
 		rig.Create(t, eng, "a", 1)
 		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, MaxWait: time.Second})
@@ -154,7 +155,7 @@ func TestReadOnlyEngineShowsARecordDuringItsSync(t *testing.T) {
 		defer synctest.Wait()
 		defer release()
 		synctest.Wait()
-		beside := kit.Must(stream.Open("/data", &stream.Options{FS: d, ReadOnly: true}))(t)
+		beside := kit.Must(stream.Open("/data", internals.OnFS(d, stream.Options{ReadOnly: true})))(t)
 		defer beside.Close()
 		kit.Eq(t, "records", rig.Values(rig.ReadAll(t, beside, rig.TP("a", 0))), []string{"first", "second"})
 	})

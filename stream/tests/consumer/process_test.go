@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -277,7 +278,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 		t.Run(fmt.Sprint("in fn ", inFn), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
-				eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 				createProcessTopics(t, eng, 2, 20)
 				turns := 0
 				r := start(t, eng, processConfig("x"), func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
@@ -294,7 +295,7 @@ func TestProcessAndTheEnginesClose(t *testing.T) {
 					kit.Check(t, eng.Close())
 				}
 				kit.Is(t, <-r.ended, stream.ErrClosed)
-				eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+				eng = kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 				r = start(t, eng, processConfig("x"), forwardRecords)
 				synctest.Wait()
 				r.stop(t)
@@ -618,11 +619,11 @@ func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
 func TestProcessResumesARecoveredPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 		defer func() { rig.Report(t, eng.Close()) }()
 		createProcessTopics(t, eng, 2, 10)
 		kit.Check(t, eng.Close())
-		eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng = kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 		rig.Failing(eng, sim, "topics/in-0", vfs.OpRead) // its log cannot be opened
 		r := start(t, eng, processConfig("x"), forwardRecords)
 		time.Sleep(5 * time.Second)

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -111,7 +112,7 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 	r := kit.Rand(t)
 	for range 20 {
 		sim := vfs.NewSim(r.Uint64())
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 		rig.CreateWithSmallSegments(t, eng, "a", 1)
 		a := rig.TP("a", 0)
 		n, start := 0, int64(0)
@@ -125,7 +126,7 @@ func TestDeleteRecordsIsDurable(t *testing.T) {
 		start = rig.StartOf(t, eng, a)
 		next := sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: []float64{0, -1}[r.IntN(2)]})
 		kit.Check(t, eng.Close())
-		eng = kit.Must(stream.Open("/data", &stream.Options{FS: next, MinFree: -1}))(t)
+		eng = kit.Must(stream.Open("/data", internals.OnFS(next, stream.Options{MinFree: -1})))(t)
 		kit.Eq(t, "log start", rig.StartOf(t, eng, a), start)
 		end := rig.EndOf(t, eng, a)
 		if end < start {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -50,7 +51,7 @@ func TestLagBehindTransactionsIsCountedOnce(t *testing.T) {
 	random := kit.Rand(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, sim := t.Context(), vfs.NewSim(1)
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{})))(t)
 		defer eng.Close()
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{SegmentBytes: 2 << 20}))
 		p := rig.NewProducer(t, eng, stream.ProducerConfig{TransactionalID: "x"})
@@ -72,7 +73,7 @@ func TestLagBehindTransactionsIsCountedOnce(t *testing.T) {
 			reads.Add(int64(op.Len))
 			return nil
 		})
-		handle := kit.Must(kit.Must(eng.Broker().Partition(rig.TP("t", 0)))(t).Log())(t)
+		handle := kit.Must(kit.Must(internals.Broker(eng).Partition(rig.TP("t", 0)))(t).Log())(t)
 		count := func(from, to int64, committed bool) (records, read int64) {
 			before := reads.Load()
 			records, _, err := handle.Backlog(from, to, committed)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -50,7 +51,7 @@ func fillSealedSegments(t *testing.T, eng *stream.Engine, records int) {
 
 func wantBackup(t *testing.T, fsys vfs.FS, dir string, records int) {
 	t.Helper()
-	eng := openUntilCleanup(t, dir, stream.Options{FS: fsys, ReadOnly: true})
+	eng := openUntilCleanup(t, dir, *internals.OnFS(fsys, stream.Options{ReadOnly: true}))
 	kit.Eq(t, "records in "+dir, rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0))), rig.Numbers(0, records))
 }
 
@@ -158,7 +159,7 @@ func TestSharedFilesAreNeverChanged(t *testing.T) {
 // loss is accepted. (H2)
 func TestBackupUpdateAndDamage(t *testing.T) {
 	disk, ctx, o := vfs.NewSim(1), t.Context(), stream.BackupOptions{NoHardLinks: true}
-	eng := backupSource(t, "/data", stream.Options{FS: disk})
+	eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	linked := kit.Must(eng.BackupWith(ctx, "/backup", stream.BackupOptions{}))(t)
 	copied := kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
 	again := kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
@@ -184,17 +185,17 @@ func TestBackupUpdateAndDamage(t *testing.T) {
 // Skipped damage in a log's last batch stops neither a backup, nor its readers, nor its restore. No offset is reused.
 func TestBackupWithASkippedLastBatch(t *testing.T) {
 	disk, ctx := vfs.NewSim(1), t.Context()
-	eng := openUntilCleanup(t, "/data", stream.Options{FS: disk})
+	eng := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	rig.Create(t, eng, "a", 1)
 	rig.Fill(t, eng, rig.TP("a", 0), 0, 1)
-	pos := kit.Must(kit.Must(eng.Broker().Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
+	pos := kit.Must(kit.Must(internals.Broker(eng).Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
 	rig.Fill(t, eng, rig.TP("a", 0), 1, 2)
 	overwriteAt(t, disk, "/data"+segmentZero+".log", pos+22)
 	kit.Is(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
 	kit.Check(t, errors.Join(eng.SkipCorrupt(ctx, rig.TP("a", 0), 1, 2), eng.Backup(ctx, "/backup")))
 	wantBackup(t, disk, "/backup", 1)
-	kit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk, ReadOnly: true}).Backup(ctx, "/restored"))
-	eng = openUntilCleanup(t, "/restored", stream.Options{FS: disk})
+	kit.Check(t, openUntilCleanup(t, "/backup", *internals.OnFS(disk, stream.Options{ReadOnly: true})).Backup(ctx, "/restored"))
+	eng = openUntilCleanup(t, "/restored", *internals.OnFS(disk, stream.Options{}))
 	rig.Fill(t, eng, rig.TP("a", 0), 1, 2)
 	got := rig.ReadAll(t, eng, rig.TP("a", 0))
 	kit.Eq(t, "records", rig.Values(got), rig.Numbers(0, 2))
@@ -203,11 +204,11 @@ func TestBackupWithASkippedLastBatch(t *testing.T) {
 
 // A restored engine does not issue the producer ids that Kafka clients got after the backup, and may still use. (C4)
 func TestBackupSkipsProducerIDs(t *testing.T) {
-	o := stream.Options{FS: vfs.NewSim(1)}
+	o := *internals.OnFS(vfs.NewSim(1), stream.Options{})
 	eng := openUntilCleanup(t, "/data", o)
 	kit.Check(t, eng.Backup(t.Context(), "/backup"))
-	used := kit.Must(eng.Broker().NewProducerID())(t)
-	if id := kit.Must(openUntilCleanup(t, "/backup", o).Broker().NewProducerID())(t); id <= used {
+	used := kit.Must(internals.Broker(eng).NewProducerID())(t)
+	if id := kit.Must(internals.Broker(openUntilCleanup(t, "/backup", o)).NewProducerID())(t); id <= used {
 		t.Errorf("id %d after %d", id, used)
 	}
 }
@@ -229,7 +230,7 @@ func TestRestoreNoticesAShortBackup(t *testing.T) {
 func TestSlowBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, ctx, done := vfs.NewSim(1), t.Context(), make(chan error)
-		eng := backupSource(t, "/data", stream.Options{FS: disk})
+		eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{}))
 		var last stream.BackupProgress
 		start := func(ctx context.Context) {
 			go func() {
@@ -289,7 +290,7 @@ func TestCrashDuringBackup(t *testing.T) {
 func TestBackupOnALimitedFileSystem(t *testing.T) {
 	disk := vfs.NewSim(1)
 	disk.Inject(vfs.Failing(vfs.OpLink, "", errors.ErrUnsupported))
-	eng := backupSource(t, "/data", stream.Options{FS: disk, MinFree: 1 << 20})
+	eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{MinFree: 1 << 20}))
 	kit.Check(t, errors.Join(eng.Backup(t.Context(), "/backup"), eng.Backup(t.Context(), "/backup")))
 	disk.SetFree(2<<20 + 1000)
 	kit.Is(t, eng.Backup(t.Context(), "/backup"), stream.ErrDiskFull)
@@ -303,11 +304,11 @@ func TestReadOnlyEngineNoticesALaterWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, ctx := vfs.NewSim(1), t.Context()
 		config := stream.ConsumerConfig{Isolation: stream.ReadCommitted, Topics: []string{"a"}, Reset: stream.ResetEarliest}
-		kit.Check(t, backupSource(t, "/data", stream.Options{FS: disk}).Close())
-		reader := openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true})
+		kit.Check(t, backupSource(t, "/data", *internals.OnFS(disk, stream.Options{})).Close())
+		reader := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{ReadOnly: true}))
 		c := rig.NewConsumer(t, reader, config)
 		kit.Eq(t, "records", rig.Poll(t, c, 0), rig.Numbers(0, backupRecords))
-		writer := openUntilCleanup(t, "/data", stream.Options{FS: disk})
+		writer := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{}))
 		tx := kit.Must(rig.NewProducer(t, writer, stream.ProducerConfig{TransactionalID: "t"}).Begin(ctx))(t)
 		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "a"}))(t)
 		time.Sleep(time.Second) // until the reader looks for new records

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -61,7 +62,7 @@ func TestBackupUpdateFollowsTheChange(t *testing.T) {
 			disk, o := vfs.NewSim(1), c.o
 			o.Rate = -1
 			// A background sync would write index entries while the traffic is counted.
-			eng := openUntilCleanup(t, "/data", stream.Options{FS: disk, SyncInterval: time.Hour, CleanInterval: time.Hour})
+			eng := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{SyncInterval: time.Hour, CleanInterval: time.Hour}))
 			kit.Check(t, eng.Admin().CreateTopic(t.Context(), "a", stream.TopicConfig{SegmentBytes: c.segmentBytes}))
 			update := func() { kit.Must(eng.BackupWith(t.Context(), "/backup", o))(t) }
 			appendKiB(t, eng, logKiB)
@@ -74,7 +75,7 @@ func TestBackupUpdateFollowsTheChange(t *testing.T) {
 			if read, written := logTraffic(disk, update); read < 2*logKiB<<10 || written > 0 {
 				t.Errorf("Reread has read %d bytes and written %d", read, written)
 			}
-			restored := openUntilCleanup(t, "/backup", stream.Options{FS: disk})
+			restored := openUntilCleanup(t, "/backup", *internals.OnFS(disk, stream.Options{}))
 			kit.Eq(t, "records", len(rig.ReadAll(t, restored, rig.TP("a", 0))), logKiB+changeKiB)
 		})
 	}
@@ -83,7 +84,7 @@ func TestBackupUpdateFollowsTheChange(t *testing.T) {
 // Reread replaces what the backup's disk has damaged without a trace, and finds such damage in the source. (H6)
 func TestBackupReread(t *testing.T) {
 	disk, ctx := vfs.NewSim(1), t.Context()
-	eng := backupSource(t, "/data", stream.Options{FS: disk})
+	eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	o := stream.BackupOptions{NoHardLinks: true, Reread: true}
 	kit.Must(eng.BackupWith(ctx, "/backup", o))(t)
 	kit.Check(t, disk.FlipBit("/backup"+segmentZero+".log", 30))
@@ -105,7 +106,7 @@ func TestBackupUpdateVerifiesTheChange(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", restart ", restart), func(t *testing.T) {
 				disk := vfs.NewSim(1)
-				eng := backupSource(t, "/data", stream.Options{FS: disk})
+				eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{}))
 				kit.Check(t, eng.Backup(t.Context(), "/backup"))
 				var segments []string
 				var end int64
@@ -117,7 +118,7 @@ func TestBackupUpdateVerifiesTheChange(t *testing.T) {
 				rig.Fill(t, eng, rig.TP("a", 0), backupRecords, backupRecords+1)
 				if restart {
 					kit.Check(t, eng.Close())
-					eng = openUntilCleanup(t, "/data", stream.Options{FS: disk})
+					eng = openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{}))
 				}
 				kit.Check(t, harm(disk, segments, end))
 				kit.Is(t, eng.Backup(t.Context(), "/backup"), stream.ErrCorrupt)
@@ -137,13 +138,13 @@ func TestBackupUpdateAfterALostEnd(t *testing.T) {
 		kit.Check(t, eng.Backup(t.Context(), "/backup"))
 	}
 	disk := vfs.NewSim(1)
-	eng := openUntilCleanup(t, "/data", stream.Options{FS: disk, SyncInterval: 1 << 50})
+	eng := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{SyncInterval: 1 << 50}))
 	rig.Create(t, eng, "a", 1)
 	kit.Must(rig.NewProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)
 	write(eng, 'x')
 	disk = disk.Cut(vfs.Cut{})
-	write(openUntilCleanup(t, "/data", stream.Options{FS: disk}), 'y')
-	got := rig.ReadAll(t, openUntilCleanup(t, "/backup", stream.Options{FS: disk}), rig.TP("a", 0))
+	write(openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{})), 'y')
+	got := rig.ReadAll(t, openUntilCleanup(t, "/backup", *internals.OnFS(disk, stream.Options{})), rig.TP("a", 0))
 	kit.Eq(t, "records", len(got), 2)
 	kit.Eq(t, "the second begins with", string(got[1].Value[:1]), "y")
 }
@@ -154,7 +155,7 @@ func TestBackupUpdateAppendsSafely(t *testing.T) {
 	disk, ctx := vfs.NewSim(1), t.Context()
 	const segment = "/backup" + segmentZero + ".log"
 	size := func(name string) int64 { return kit.Must(disk.Stat(name))(t).Size }
-	eng := openUntilCleanup(t, "/data", stream.Options{FS: disk})
+	eng := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	rig.Create(t, eng, "a", 1)
 	rig.Fill(t, eng, rig.TP("a", 0), 0, 3)
 	kit.Check(t, eng.Backup(ctx, "/backup"))
@@ -172,7 +173,7 @@ func TestBackupUpdateAppendsSafely(t *testing.T) {
 	wantBackup(t, disk, "/backup", 3)
 	opened := disk.Crash()
 	kit.Check(t, vfs.Link(opened, segment, "/rotated"))
-	kit.Check(t, openUntilCleanup(t, "/backup", stream.Options{FS: opened}).Close())
+	kit.Check(t, openUntilCleanup(t, "/backup", *internals.OnFS(opened, stream.Options{})).Close())
 	wantBackup(t, opened, "/backup", 3)
 	kit.Eq(t, "size of the other link", kit.Must(opened.Stat("/rotated"))(t).Size, size(segment))
 
@@ -211,7 +212,7 @@ func TestBackupStreamsTheStore(t *testing.T) {
 	disk := vfs.NewDisk()
 	defer disk.Close()
 	watched := createWatcher{disk, func() { peak = max(peak, kit.LiveHeap()) }}
-	eng = openUntilCleanup(t, "data", stream.Options{FS: watched, ReadOnly: true})
+	eng = openUntilCleanup(t, "data", *internals.OnFS(watched, stream.Options{ReadOnly: true}))
 	kit.Check(t, eng.Backup(t.Context(), "backup"))
 	// In half of the runs with the race detector, 8 MiB of pebble's cache are on Go's heap even with cgo.
 	most := (6+8)<<20 + kit.StoreOnHeap()

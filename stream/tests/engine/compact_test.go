@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -223,7 +224,7 @@ func TestCompactSaysWhatItLeaves(t *testing.T) {
 	})
 	withSecret(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 		rig.Create(t, eng, "plain", 1)
-		readOnly := kit.Must(stream.Open("/data", &stream.Options{FS: sim.Crash(), ReadOnly: true}))(t)
+		readOnly := kit.Must(stream.Open("/data", internals.OnFS(sim.Crash(), stream.Options{ReadOnly: true})))(t)
 		defer readOnly.Close()
 		for want, err := range map[error]error{
 			stream.ErrInvalidConfig: errorOf(eng.Compact(t.Context(), "plain")),

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -43,7 +44,7 @@ func onTombstoneSite(t *testing.T, config stream.TopicConfig, fn func(s *tombsto
 func (s *tombstoneSite) open(disk *vfs.Sim) {
 	s.disk, s.logged = disk, new(kit.Log)
 	logger := slog.New(slog.NewTextHandler(s.logged, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	s.eng = kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1, Logger: logger, CleanInterval: time.Hour}))(s)
+	s.eng = kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1, Logger: logger, CleanInterval: time.Hour})))(s)
 }
 
 func (s *tombstoneSite) put(key string, value []byte) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -619,7 +620,7 @@ func TestStoreLogDamageAfterAKill(t *testing.T) {
 		name := filesWith(t, image, "/data/meta", text)[0]
 		kit.Check(t, image.FlipBit(name, int64(bytes.Index(bytesOf(t, image, name), []byte(text)))))
 		for _, readOnly := range []bool{true, false} {
-			damaged, err := stream.Open("/data", &stream.Options{FS: image, ReadOnly: readOnly})
+			damaged, err := stream.Open("/data", internals.OnFS(image, stream.Options{ReadOnly: readOnly}))
 			if err == nil {
 				kit.Check(t, damaged.Close())
 			}

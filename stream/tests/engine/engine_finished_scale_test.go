@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -48,7 +49,7 @@ func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
 			fsys = vfs.NewDisk() // in the bubble, or its goroutine would keep time from advancing
 		}
 		defer func() { kit.Check(t, fsys.Close()) }()
-		eng := kit.Must(stream.Open(dir, &stream.Options{FS: fsys}))(t)
+		eng := kit.Must(stream.Open(dir, internals.OnFS(fsys, stream.Options{})))(t)
 		defer func() { kit.Check(t, eng.Close()) }()
 		kit.Check(t, eng.Admin().CreateTopic(ctx, "jobs", config))
 		q := kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 64}))(t)

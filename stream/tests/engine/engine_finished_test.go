@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -58,7 +59,7 @@ func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
 
 		g.Crash(true, 1)
 		kit.Advance(24 * time.Hour)
-		kit.Must(g.Eng.Admin().Redrive(t.Context(), "q", nil))(t)
+		kit.Must(g.Eng.Jobs("q").RunNow(t.Context(), stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(t)
 		kit.Eq(t, "jobs", slices.Sorted(slices.Values(g.Work("q", nil, nil))), []int64{35, 36, 120, 199})
 		kit.Advance(settle)
 		kit.Eq(t, "bounds", g.Bounds(rig.Jobs0), [2]int64{200, 200})
@@ -165,7 +166,7 @@ func TestReadersPassOverFinishedRecords(t *testing.T) {
 
 		kit.Check(t, g.Eng.Verify(t.Context(), func(err *stream.CorruptError) { t.Error(err) }))
 		kit.Check(t, g.Eng.Backup(t.Context(), "/copy"))
-		backup := kit.Must(stream.Open("/copy", &stream.Options{FS: g.FS, MinFree: -1}))(t)
+		backup := kit.Must(stream.Open("/copy", internals.OnFS(g.FS, stream.Options{MinFree: -1})))(t)
 		defer func() { kit.Check(t, backup.Close()) }()
 		kit.Eq(t, "records in the backup", len(rig.ReadAll(t, backup, rig.Jobs0)), len(want))
 		kit.Contains(t, fmt.Sprint(kit.Must(backup.Admin().Explain(t.Context(), "g"))(t)), "6 records wait")

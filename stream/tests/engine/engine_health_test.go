@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -158,7 +160,7 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 			kit.Eq(t, "directories", len(dirs), 0)
 			before := kit.Must(eng.Admin().Topics(ctx))(t)
 			kit.Check(t, eng.Close())
-			eng = kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1}))(t)
+			eng = kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1})))(t)
 			kit.Eq(t, "topics", fmt.Sprint(kit.Must(eng.Admin().Topics(ctx))(t)), fmt.Sprint(before))
 			kit.Check(t, eng.Close())
 		})
@@ -169,7 +171,7 @@ func TestTopicsAfterTheMetadataStoreFailed(t *testing.T) {
 func TestFullDiskPasses(t *testing.T) {
 	const free = 8 << 20
 	rig.InBubble(t, func(o *stream.Options) {
-		o.FS.(*vfs.Sim).SetFree(free)
+		hidden.Of(o).FS.(*vfs.Sim).SetFree(free)
 		o.MinFree = 1 << 20
 	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *rig.States) {
 		ctx := t.Context()
@@ -208,7 +210,7 @@ func TestFullDiskPasses(t *testing.T) {
 func TestMetadataStoreOnAFullDisk(t *testing.T) {
 	const free = 4 << 20
 	rig.InBubble(t, func(o *stream.Options) {
-		o.FS.(*vfs.Sim).SetFree(free)
+		hidden.Of(o).FS.(*vfs.Sim).SetFree(free)
 	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, seen *rig.States) {
 		ctx := t.Context()
 		rig.Create(t, eng, "a", 1)
@@ -374,7 +376,7 @@ func TestSyncFailsAfterALossOfPower(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				sim := vfs.NewSim(1)
 				open := func() *stream.Engine {
-					return kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: rig.Forever}))(t)
+					return kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1, SyncInterval: rig.Forever})))(t)
 				}
 				eng := open()
 				defer func() {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -72,7 +73,7 @@ func withJournal(t *testing.T, fn func(r *journalRig)) {
 }
 
 func openOn(t *testing.T, disk vfs.FS) *stream.Engine {
-	return kit.Must(stream.Open("/data", &stream.Options{FS: disk, MinFree: -1, SyncInterval: rig.Forever}))(t)
+	return kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1, SyncInterval: rig.Forever})))(t)
 }
 
 func (r *journalRig) produce(partition int32, value string) {
@@ -190,7 +191,7 @@ func TestCommitSharesTheSyncOfItsRecords(t *testing.T) {
 func TestBackgroundSyncPostponesJournalledPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &journalRig{T: t, sim: vfs.NewSim(1)}
-		r.eng = kit.Must(stream.Open("/data", &stream.Options{FS: r.sim, MinFree: -1}))(t)
+		r.eng = kit.Must(stream.Open("/data", internals.OnFS(r.sim, stream.Options{MinFree: -1})))(t)
 		defer r.eng.Close()
 		rig.Create(t, r.eng, "a", journalPartitions)
 		rig.Fill(t, r.eng, rig.TP("a", 15), 0, 1)
@@ -349,7 +350,7 @@ func TestJournalOfAKillSurvivesEachFailure(t *testing.T) {
 				}
 				return nil
 			})
-			eng, err := stream.Open("/data", &stream.Options{FS: disk, MinFree: -1})
+			eng, err := stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1}))
 			time.Sleep(time.Minute)
 			failed = disk.Ops() >= fail
 			disk.Inject(nil)
@@ -415,7 +416,7 @@ func TestFailedWriteBackAtOpen(t *testing.T) {
 				disk.Inject(nil)
 				return cause
 			})
-			eng, err := stream.Open("/data", &stream.Options{FS: disk, MinFree: -1})
+			eng, err := stream.Open("/data", internals.OnFS(disk, stream.Options{MinFree: -1}))
 			kit.Eq(r, fmt.Sprint("Open fails after ", cause), err != nil, cause == syscall.EIO)
 			if err == nil {
 				kit.Eq(r, "the commit", rig.Committed(r, rig.NewConsumer(r, eng, stream.ConsumerConfig{Group: "g"}), rig.TP("a", 15)), 1)
@@ -435,7 +436,7 @@ func TestReadOnlyEngineReportsJournalDamage(t *testing.T) {
 		kit.Check(t, disk.Remove("/data/JOURNAL.1"))
 		var reports atomic.Int32
 		events := stream.Events{Corrupt: func(*stream.CorruptError) { reports.Add(1) }}
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: true, Events: events}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{ReadOnly: true, Events: events})))(t)
 		kit.Check(t, eng.Close())
 		kit.Eq(t, "reports", reports.Load(), 1)
 	})

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -15,7 +16,7 @@ func TestLockTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsys := vfs.NewMemory()
 		open := func(timeout time.Duration) (*stream.Engine, error) {
-			return stream.Open("/data", &stream.Options{FS: fsys, LockTimeout: timeout})
+			return stream.Open("/data", internals.OnFS(fsys, stream.Options{LockTimeout: timeout}))
 		}
 		old := kit.Must(open(time.Hour))(t)
 		defer old.Close()

@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -38,7 +39,7 @@ func (oddAssignor) Name() string { return oddName }
 // A group's names survive a restart byte for byte, so its static member returns without a rebalance.
 func TestNamesSurviveARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &stream.Options{FS: vfs.NewMemory(), MinFree: -1}
+		o := internals.OnFS(vfs.NewMemory(), stream.Options{MinFree: -1})
 		eng := kit.Must(stream.Open("/data", o))(t)
 		defer func() { rig.Report(t, eng.Close()) }()
 		rig.Create(t, eng, "a", 1)

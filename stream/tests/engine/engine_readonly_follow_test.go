@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -23,7 +24,7 @@ func besideAWriter(t *testing.T, fn func(t *testing.T, writer, reader *stream.En
 			synctest.Test(t, func(t *testing.T) {
 				disk := vfs.NewSim(1)
 				open := func(isReadOnly bool) *stream.Engine {
-					eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: isReadOnly}))(t)
+					eng := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{ReadOnly: isReadOnly})))(t)
 					t.Cleanup(func() { rig.Report(t, eng.Close()) })
 					return eng
 				}
@@ -127,7 +128,7 @@ func TestIdleReadOnlyEngineHoldsNoSegment(t *testing.T) {
 		a, disk := rig.TP("a", 0), &segmentCounter{FS: g.FS}
 		g.Topic("a", stream.TopicConfig{})
 		g.Write(a, 50, 0)
-		reader := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: true}))(t)
+		reader := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{ReadOnly: true})))(t)
 		defer func() { kit.Check(t, reader.Close()) }()
 		c := rig.NewConsumer(t, reader, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Second})
 		kit.Check(t, c.Assign(a))
@@ -149,7 +150,7 @@ func TestReadOnlyConsumerRestsInABatch(t *testing.T) {
 			a, disk := rig.TP("a", 0), &segmentCounter{FS: g.FS}
 			rig.Create(t, g.Eng, "a", 1)
 			rig.Fill(t, g.Eng, a, 0, 30)
-			reader := kit.Must(stream.Open("/data", &stream.Options{FS: disk, ReadOnly: true}))(t)
+			reader := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{ReadOnly: true})))(t)
 			defer func() { kit.Check(t, reader.Close()) }()
 			c := rig.NewConsumer(t, reader, stream.ConsumerConfig{Reset: stream.ResetEarliest, Borrow: borrows})
 			kit.Check(t, c.Assign(a))

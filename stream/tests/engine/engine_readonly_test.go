@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/livedir"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -189,7 +190,7 @@ func TestReadOnlyPollSeesWhatAnotherEngineAppends(t *testing.T) {
 		a := rig.TP("a", 0)
 		g.Topic("a", stream.TopicConfig{})
 		g.Write(a, 1, 0)
-		ro := kit.Must(stream.Open("/data", &stream.Options{FS: g.FS, ReadOnly: true}))(t)
+		ro := kit.Must(stream.Open("/data", internals.OnFS(g.FS, stream.Options{ReadOnly: true})))(t)
 		c := rig.NewConsumer(t, ro, stream.ConsumerConfig{Reset: stream.ResetEarliest, MaxWait: time.Hour})
 		kit.Check(t, c.Assign(a))
 		kit.Eq(t, "records", len(kit.Must(c.Poll(t.Context(), 10))(t)), 1)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -28,7 +29,7 @@ func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 	sim := vfs.NewSim(1)
 	w := &rig.DamagedDir{T: t, Dir: "/data", Seen: &rig.CleanerEvents{}}
 	defer w.Close()
-	rig.Create(t, w.Open(func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }), "t", 1)
+	rig.Create(t, w.Open(func(o *stream.Options) { hidden.Of(o).FS, o.SyncInterval = sim, time.Hour }), "t", 1)
 	p := rig.NewProducer(t, w.Eng, stream.ProducerConfig{})
 	for _, v := range rig.Numbers(0, 300) {
 		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "t", Key: []byte("key " + v), Value: []byte(v)}))(t)
@@ -47,7 +48,7 @@ func killedWithFlippedBit(t *testing.T) *vfs.Sim {
 func TestFlippedBitAfterAKillIsDamage(t *testing.T) {
 	sim, w := killedWithFlippedBit(t), rig.NewDamagedDir(t)
 	w.Dir = "/data"
-	onDisk := func(o *stream.Options) { o.FS, o.SyncInterval = sim, time.Hour }
+	onDisk := func(o *stream.Options) { hidden.Of(o).FS, o.SyncInterval = sim, time.Hour }
 	w.Open(onDisk)
 	kit.Eq(t, "events at open", len(w.Seen.Corrupt), 1)
 	kit.Eq(t, "Verify", w.Verify(), []string{rig.WithoutReason(w.Seen.Corrupt[0])})
@@ -81,7 +82,7 @@ func TestWholeBatchesBehindACutAreReported(t *testing.T) {
 			var file string
 			var cut []int64
 			w.Open(func(o *stream.Options) {
-				o.FS, o.Logger = sim, slog.New(slog.NewTextHandler(&logged, nil))
+				hidden.Of(o).FS, o.Logger = sim, slog.New(slog.NewTextHandler(&logged, nil))
 				o.Events.TailCut = func(_ stream.TopicPartition, _, _ int64, quarantine string) { file = quarantine }
 				o.Events.BatchesCut = func(_ stream.TopicPartition, end, batches, records int64, _ string) {
 					cut = append(cut, end, batches, records)
@@ -169,6 +170,6 @@ func TestDirectoryMovedAfterAKillIsMissed(t *testing.T) {
 	sim, w := killedWithFlippedBit(t), rig.NewDamagedDir(t)
 	w.Dir = "/data"
 	kit.Check(t, sim.Rename("/data/topics/t-0", "/elsewhere"))
-	_, err := w.Open(func(o *stream.Options) { o.FS = sim }).Admin().EndOffsets(t.Context(), rig.TP("t", 0))
+	_, err := w.Open(func(o *stream.Options) { hidden.Of(o).FS = sim }).Admin().EndOffsets(t.Context(), rig.TP("t", 0))
 	kit.Contains(t, w.Corrupt(err).Error(), "directory is missing")
 }

@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -58,7 +59,7 @@ func TestSecondOpenerGetsErrLocked(t *testing.T) {
 	t.Run("in this process", func(t *testing.T) {
 		rig.OnFileSystems(t, func(t *testing.T, g *rig.Dir) {
 			g.Open()
-			o := stream.Options{FS: g.FS}
+			o := *internals.OnFS(g.FS, stream.Options{})
 			_, err := stream.Open(g.Dir, &o)
 			locked(t, err, os.Getpid())
 			g.Reopen()
@@ -122,7 +123,7 @@ func TestLeaderEpochStaysOverACleanCloseAndRisesAfterACrash(t *testing.T) {
 		send(g.Open())
 		send(g.Reopen())
 		crashed := g.Sim.Crash()
-		o := stream.Options{FS: crashed, MinFree: -1}
+		o := *internals.OnFS(crashed, stream.Options{MinFree: -1})
 		for range 2 { // the crash, and a clean shutdown after it
 			eng := kit.Must(stream.Open(g.Dir, &o))(t)
 			send(eng)

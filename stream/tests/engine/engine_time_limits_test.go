@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
@@ -37,7 +38,7 @@ func TestSeekToExtremes(t *testing.T) {
 		}
 	})
 	for by, want := range map[int64]int64{math.MaxInt64: 9, math.MinInt64: 2} {
-		kit.Eq(t, "shifted", kit.Must(stream.ToShift(by).Resolve(5, 2, 9, nil))(t), want)
+		kit.Eq(t, "shifted", kit.Must(internals.ResolveOffset(stream.ToShift(by), 5, 2, 9, nil))(t), want)
 	}
 }
 

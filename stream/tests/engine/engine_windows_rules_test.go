@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -20,12 +21,12 @@ import (
 func underWindowsRules(t *testing.T, fn func(t *testing.T, disk *vfs.Sim, eng *stream.Engine)) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewSim(1).UseWindowsRules()
-		eng := backupSource(t, "/data", stream.Options{FS: disk})
+		eng := backupSource(t, "/data", *internals.OnFS(disk, stream.Options{}))
 		fn(t, disk, eng)
 		kit.Check(t, eng.Verify(t.Context(), func(d *stream.CorruptError) { t.Error(d) }))
 		killed := disk.Crash()
 		kit.Check(t, eng.Close())
-		kit.Check(t, openUntilCleanup(t, "/data", stream.Options{FS: killed}).Close())
+		kit.Check(t, openUntilCleanup(t, "/data", *internals.OnFS(killed, stream.Options{})).Close())
 		for _, image := range []*vfs.Sim{disk, killed} {
 			for _, dir := range []string{"/data", "/data/topics"} {
 				for _, i := range kit.Must(image.List(dir))(t) {
@@ -82,7 +83,7 @@ func TestWindowsRulesDeleteRecords(t *testing.T) {
 	underWindowsRules(t, func(t *testing.T, disk *vfs.Sim, eng *stream.Engine) {
 		defer holdFirstSegment(t, disk)()
 		kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{rig.TP("a", 0): 30}))
-		reader := openUntilCleanup(t, "/data", stream.Options{FS: disk, ReadOnly: true})
+		reader := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{ReadOnly: true}))
 		kit.Eq(t, "log end", rig.EndOf(t, reader, rig.TP("a", 0)), backupRecords)
 		kit.Check(t, reader.Close())
 	})

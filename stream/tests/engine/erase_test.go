@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -14,7 +15,7 @@ import (
 func TestEraseKeysLeavesNoBytes(t *testing.T) {
 	ctx := t.Context()
 	disk := vfs.NewSim(1)
-	eng := kit.Must(stream.Open("/data", &stream.Options{FS: disk}))(t)
+	eng := kit.Must(stream.Open("/data", internals.OnFS(disk, stream.Options{})))(t)
 	defer func() { rig.Report(t, eng.Close()) }()
 	kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{Partitions: 3, Cleanup: stream.CleanupCompact}))
 	p := rig.NewProducer(t, eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), TransactionalID: "x"})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -15,7 +16,7 @@ import (
 )
 
 func newInstance(r stream.Remote) *stream.Instance {
-	return &stream.Instance{Dir: "/data", Options: stream.Options{FS: vfs.NewSim(1), Remote: &r}}
+	return &stream.Instance{Dir: "/data", Options: *internals.OnFS(vfs.NewSim(1), stream.Options{Remote: &r})}
 }
 
 func serveUntilStopped(ctx context.Context, _ *stream.Engine) error {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -209,7 +210,7 @@ func TestOpenWithoutVitalMetadata(t *testing.T) {
 		rig.WithMetaFixture(t, func(f *rig.MetaFixture) {
 			f.Lose(key, key)
 			tables := f.Files("/data/meta", ".sst")
-			f.WantCorrupt(stream.Open("/data", &stream.Options{FS: f.Sim}))
+			f.WantCorrupt(stream.Open("/data", internals.OnFS(f.Sim, stream.Options{})))
 			kit.Eq(f, "tables", f.Files("/data/meta", ".sst"), tables)
 		})
 	}
@@ -261,6 +262,6 @@ func TestRepairTurnsOffDeleteFinished(t *testing.T) {
 		f.Open()
 		f.Verify()
 		f.SkipCorrupt()
-		kit.Eq(f, "it is on", kit.Must(f.Eng.Broker().Topic(f.A.Topic))(f).DeletesFinished(), false)
+		kit.Eq(f, "it is on", kit.Must(internals.Broker(f.Eng).Topic(f.A.Topic))(f).DeletesFinished(), false)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -37,7 +38,7 @@ func onImportSite(t *testing.T, config stream.TopicConfig, fn func(s *importSite
 
 func (s *importSite) open(disk *vfs.Sim, dir string, remote *stream.Remote) {
 	s.disk = disk
-	s.eng = kit.Must(stream.Open(dir, &stream.Options{FS: disk, MinFree: -1, Remote: remote}))(s)
+	s.eng = kit.Must(stream.Open(dir, internals.OnFS(disk, stream.Options{MinFree: -1, Remote: remote})))(s)
 }
 
 // moveTo closes the engine, and opens one without a remote copy.
@@ -106,7 +107,7 @@ func TestRetentionOfJournalledRecordsAfterAPowerCut(t *testing.T) {
 		kit.Advance(time.Hour)
 		p := rig.NewProducer(s, s.eng, stream.ProducerConfig{Acks: stream.AcksWritten})
 		kit.Must(p.ProduceSync(s.Context(), &stream.Record{Topic: "a", Value: []byte("second"), Timestamp: time.Now().Add(-month)}))(s)
-		handle := kit.Must(kit.Must(s.eng.Broker().Catalog.Topic("a"))(s).Partition(0).Log())(s)
+		handle := kit.Must(kit.Must(internals.Broker(s.eng).Catalog.Topic("a"))(s).Partition(0).Log())(s)
 		kit.Eq(s, "staged", handle.Stage(2), true)
 		kit.Check(s, handle.WaitDurable(s.Context(), 2))
 		expiry := time.Now().Add(importRetention)

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
@@ -45,7 +46,7 @@ func onSyncedMachine(t *testing.T, fn func(t *testing.T, m *syncedMachine)) {
 func (m *syncedMachine) start() {
 	m.link = m.store.View()
 	m.link.Inject(memstore.Latency(syncedPut))
-	o := &stream.Options{FS: vfs.NewMemory(), MinFree: -1, Remote: &stream.Remote{Store: m.link, Sync: true}}
+	o := internals.OnFS(vfs.NewMemory(), stream.Options{MinFree: -1, Remote: &stream.Remote{Store: m.link, Sync: true}})
 	eng := kit.Must(stream.Open("/data", o))(m.t)
 	m.t.Cleanup(func() { _ = eng.Close() }) // it fails if the store is down
 	m.Engine = eng
@@ -54,7 +55,7 @@ func (m *syncedMachine) start() {
 // replace loses the machine, and starts another.
 func (m *syncedMachine) replace() {
 	m.link.SetDown(true)
-	m.Broker().Injection.Clients.Kill()
+	internals.Broker(m).Injection.Clients.Kill()
 	m.start()
 }
 

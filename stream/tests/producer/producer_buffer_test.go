@@ -18,6 +18,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -539,7 +540,7 @@ func TestProducingKeepsMemoryFlat(t *testing.T) {
 func TestBatchOpenedWhileMemoryIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: rig.Forever}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(d, stream.Options{MinFree: -1, SyncInterval: rig.Forever})))(t)
 		defer func() { rig.Report(t, eng.Close()) }()
 		rig.Create(t, eng, "a", 7)
 		const size = 1000

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -20,7 +21,7 @@ import (
 func withManyPartitions(
 	t *testing.T, partitions int, config stream.ProducerConfig, fn func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, p stream.Producer),
 ) {
-	slow := func(o *stream.Options) { o.FS = slowMkdir{o.FS} }
+	slow := func(o *stream.Options) { hidden.Of(o).FS = slowMkdir{hidden.Of(o).FS} }
 	rig.InBubble(t, slow, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *rig.States) {
 		rig.Create(t, eng, "used", 40)
 		rig.Create(t, eng, "a", partitions)

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -374,7 +375,7 @@ func (h *producerHistory) run() {
 
 func (h *producerHistory) open() *stream.Engine {
 	h.d.SetWriteBack(0.2)
-	h.eng = kit.Must(stream.Open("/data", &stream.Options{FS: h.d, MinFree: -1,
+	h.eng = kit.Must(stream.Open("/data", internals.OnFS(h.d, stream.Options{MinFree: -1,
 		SyncInterval: time.Duration(50+h.r.IntN(2000)) * time.Millisecond, Events: stream.Events{
 			PartitionState: func(tp stream.TopicPartition, s stream.PartitionState, _ error) {
 				if s == stream.PartitionOK {
@@ -385,7 +386,7 @@ func (h *producerHistory) open() *stream.Engine {
 					}
 				}
 			},
-		}}))(h.t)
+		}})))(h.t)
 	return h.eng
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -177,7 +178,7 @@ func TestRecordsBehindARetryWaitForIt(t *testing.T) {
 func onHang(t *testing.T, partitions int, fn func(t *testing.T, d *hangCreate, eng *stream.Engine)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &hangCreate{Sim: vfs.NewSim(1)}
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: d, MinFree: -1, SyncInterval: rig.Forever}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(d, stream.Options{MinFree: -1, SyncInterval: rig.Forever})))(t)
 		defer func() { rig.Report(t, eng.Close()) }()
 		rig.Create(t, eng, "a", partitions)
 		fn(t, d, eng)
@@ -210,7 +211,7 @@ func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 // logHandleOf returns the current log handle of a partition.
 func logHandleOf(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
 	t.Helper()
-	return kit.Must(kit.Must(eng.Broker().Partition(tp))(t).Log())(t)
+	return kit.Must(kit.Must(internals.Broker(eng).Partition(tp))(t).Log())(t)
 }
 
 // batches returns the batches of a partition.

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -218,7 +219,7 @@ func TestNamedProducerAfterCrashOfTheProcess(t *testing.T) {
 			}))(t)
 		}
 		crashed := g.Sim.Crash()
-		o := stream.Options{FS: crashed, MinFree: -1}
+		o := *internals.OnFS(crashed, stream.Options{MinFree: -1})
 		after := kit.Must(stream.Open(g.Dir, &o))(t)
 		defer func() { kit.Check(t, after.Close()) }()
 		p = rig.NewProducer(t, after, stream.ProducerConfig{Name: "n"})
@@ -263,7 +264,7 @@ func TestRecordBehindAFailedOneOfItsName(t *testing.T) {
 	for name, send := range sends {
 		t.Run(name, func(t *testing.T) {
 			sim := vfs.NewSim(1)
-			eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: 64 << 20}))(t)
+			eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: 64 << 20})))(t)
 			defer eng.Close()
 			rig.Create(t, eng, "a", 2)
 			p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: stream.ManualPartitioner()})
@@ -371,7 +372,7 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	first := batches(t, eng, rig.TP("a", 0))[0]
 	var epoch int16
 	for n := 0; epoch < math.MaxInt16-1; n++ {
-		_, id, e, err := eng.Broker().OpenNamedProducer("n")
+		_, id, e, err := internals.Broker(eng).OpenNamedProducer("n")
 		kit.Check(t, err)
 		kit.Eq(t, "producer id", id, first.ProducerID())
 		epoch = e

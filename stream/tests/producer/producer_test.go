@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -211,7 +212,7 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		eng := kit.Must(stream.Open("/data", &stream.Options{FS: sim, MinFree: -1, SyncInterval: rig.Forever}))(t)
+		eng := kit.Must(stream.Open("/data", internals.OnFS(sim, stream.Options{MinFree: -1, SyncInterval: rig.Forever})))(t)
 		t.Cleanup(func() { kit.Check(t, eng.Close()) })
 		rig.Create(t, eng, "a", 1)
 		kit.Must(rig.NewProducer(t, eng, stream.ProducerConfig{}).ProduceSync(t.Context(), &stream.Record{Topic: "a"}))(t)

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -129,7 +130,7 @@ func TestStoreFailsInCommit(t *testing.T) {
 func TestDiskFullDuringATxn(t *testing.T) {
 	const free = 8 << 20
 	rig.InBubble(t, func(o *stream.Options) {
-		o.FS.(*vfs.Sim).SetFree(free)
+		hidden.Of(o).FS.(*vfs.Sim).SetFree(free)
 		o.MinFree = 1 << 20
 	}, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine, _ *rig.States) {
 		rig.Create(t, eng, "a", 1)

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -141,7 +142,7 @@ func (h *txnHistory) run() {
 
 func (h *txnHistory) open() {
 	every := []time.Duration{100 * time.Millisecond, rig.Forever}[h.r.IntN(2)]
-	h.eng = kit.Must(stream.Open("/data", &stream.Options{FS: h.sim, MinFree: -1, SyncInterval: every}))(h.t)
+	h.eng = kit.Must(stream.Open("/data", internals.OnFS(h.sim, stream.Options{MinFree: -1, SyncInterval: every})))(h.t)
 }
 
 // live sets up an engine run, except for the transactional producers.

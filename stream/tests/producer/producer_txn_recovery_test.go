@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -91,7 +92,7 @@ func TestPowerCutAfterCommit(t *testing.T) {
 				kit.Check(t, p.Flush(t.Context()))
 				image := g.Sim.Cut(vfs.Cut{Seed: r.Uint64(), Keep: -1})
 				g.Close() // a crashed process
-				after := kit.Must(stream.Open("/data", &stream.Options{FS: image, MinFree: -1}))(t)
+				after := kit.Must(stream.Open("/data", internals.OnFS(image, stream.Options{MinFree: -1})))(t)
 				for part := range int32(2) {
 					kit.Eq(t, "seen", rig.Seen(t, after, stream.ReadCommitted, rig.TP("a", part)), want)
 				}

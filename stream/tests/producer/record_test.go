@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -204,7 +205,7 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 				t.Errorf("BatchSize %d: %v", batchSize, err)
 			}
 		}
-		part := kit.Must(eng.Broker().Partition(rig.TP("a", 0)))(t)
+		part := kit.Must(internals.Broker(eng).Partition(rig.TP("a", 0)))(t)
 		c := kit.Must(part.Log())(t).NewCursor(0)
 		defer c.Close()
 		for {

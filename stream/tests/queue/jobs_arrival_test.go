@@ -407,14 +407,10 @@ func TestJobWithoutItsCopyIsDead(t *testing.T) {
 			s := kit.Must(r.client().Admin().Groups(r.ctx, "q"))(r.t)[0].Queue
 			kit.Eq(r.t, "waiting, dead, dying", []int64{s.Waiting, s.Dead, s.Dying}, []int64{0, 1, 1})
 		},
-		"DeadLetters": func(r *queueRig) { r.dead("0#1 rejected") },
-		"Redrive": func(r *queueRig) {
-			kit.Eq(r.t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(r.t), 1)
+		"List of dead jobs": func(r *queueRig) { r.dead("0#1 rejected") },
+		"RunNow of dead jobs": func(r *queueRig) {
+			kit.Eq(r.t, "revived", kit.Must(r.jobsOf("q").RunNow(r.ctx, deadJobs))(r.t), 1)
 			r.jobs(stream.JobFilter{}, "0 ready")
-		},
-		"Redrive with a function": func(r *queueRig) {
-			all := func(stream.DeadLetter) bool { return true }
-			kit.Eq(r.t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", all))(r.t), 1)
 		},
 	}
 	for name, check := range checks {

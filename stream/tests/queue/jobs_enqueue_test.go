@@ -104,15 +104,6 @@ func TestRetryAllRunsTheLastVersion(t *testing.T) {
 	}
 }
 
-func TestRedriveRunsTheLastVersion(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		q := r.versions()
-		notLast := func(d stream.DeadLetter) bool { return string(d.Value) != "v3" }
-		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", notLast))(t), 1)
-		r.receive(q, 0, "v2#1")
-	})
-}
-
 func TestDeadJobStaysReplaced(t *testing.T) {
 	first := stream.JobFilter{Offset: new(int64(0))}
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
@@ -155,23 +146,4 @@ func TestWaitForARecordThatBecomesNoJob(t *testing.T) {
 			})
 		})
 	}
-}
-
-// The job is brought back and dies again while the callback still judges its earlier death.
-func TestRedriveLeavesAJobThatHasChanged(t *testing.T) {
-	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-		if r.client() != stream.Client(r.eng) {
-			t.Skip("a remote Redrive names the job only by its place")
-		}
-		q := r.queue(stream.QueueConfig{})
-		r.ticket("a")
-		r.ok(q.Reject(r.ctx, nil, r.receive(q, 0, "a#1")...))
-		diesAgain := func(stream.DeadLetter) bool {
-			time.Sleep(time.Second)
-			r.runNow(stream.JobFilter{All: true}, 1)
-			r.ok(q.Reject(r.ctx, nil, r.receive(q, 0, "a#1")...))
-			return true
-		}
-		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", diesAgain))(t), 0)
-	})
 }

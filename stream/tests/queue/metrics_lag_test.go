@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -50,7 +52,7 @@ func (r *queueRig) watch(sim *vfs.Sim) (scrape func() stream.Metrics) {
 		}
 		return nil
 	})
-	r.sim, r.o.FS = sim, disk
+	r.sim, hidden.Of(&r.o).FS = sim, disk
 	r.eng = kit.Must(stream.Open("/data", &r.o))(r.t)
 	return func() stream.Metrics {
 		r.t.Helper()
@@ -90,7 +92,7 @@ func TestMetricsReadNoLog(t *testing.T) {
 		q := r.queue(stream.QueueConfig{})
 		r.ok(q.Accept(r.ctx, kit.Must(q.Receive(r.ctx, 10))(t)...))
 		r.ok(q.Close(r.ctx))
-		bytes := kit.Must(kit.Must(r.eng.Broker().Partition(rig.Jobs0))(t).Log())(t).BatchBytes()
+		bytes := kit.Must(kit.Must(internals.Broker(r.eng).Partition(rig.Jobs0))(t).Log())(t).BatchBytes()
 
 		check := func(when string) {
 			t.Helper()
@@ -142,7 +144,7 @@ func TestLagTimeSurvivesACrash(t *testing.T) {
 func TestLagWithoutASketch(t *testing.T) {
 	withEngineRig(t, aboutTheEngine, 5, func(t *testing.T, r *queueRig) {
 		r.commit("g", rig.Jobs0, 2)
-		id := kit.Must(r.eng.Broker().Topic("jobs"))(t).ID()
+		id := kit.Must(internals.Broker(r.eng).Topic("jobs"))(t).ID()
 		r.ok(r.eng.Close())
 		store := kit.Must(meta.Open(meta.Options{FS: r.sim, Dir: "/data/meta"}))(t)
 		r.ok(errors.Join(store.SetSketch(meta.PartitionID{Topic: id}, nil), store.Sync(), store.Close()))
@@ -255,7 +257,7 @@ func TestMetricsShowStatesAndSyncs(t *testing.T) {
 // BenchmarkMetrics scrapes 10 000 partitions after a restart. Each has a record, a group's offset and a queue.
 func BenchmarkMetrics(b *testing.B) {
 	const partitions = 10_000
-	ctx, options := b.Context(), &stream.Options{FS: vfs.NewSim(1), MinFree: -1}
+	ctx, options := b.Context(), internals.OnFS(vfs.NewSim(1), stream.Options{MinFree: -1})
 	eng := kit.Must(stream.Open("/data", options))(b)
 	rig.Create(b, eng, "t", partitions)
 	offsets := stream.Offsets{}

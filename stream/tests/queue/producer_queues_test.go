@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -15,7 +16,7 @@ import (
 // duplicates counts those that it has read, without making it read.
 func withSlowQueue(t *testing.T, fn func(r *queueRig, duplicates func() int64)) {
 	withRunnelRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
-		r.eng.Broker().Queues().SetLimits(ledger.TinyLimits(3))
+		internals.Broker(r.eng).Queues().SetLimits(ledger.TinyLimits(3))
 		r.queue(stream.QueueConfig{})
 		r.store(jobAt(rig.Jobs0, "first", "a"))
 		synctest.Wait()

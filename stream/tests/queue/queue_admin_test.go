@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -17,8 +18,8 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Dead records keep reason, time and attempts in place. Redrive brings back the chosen ones, from attempt 1.
-func TestQueueDeadLettersAndRedrive(t *testing.T) {
+// Dead records keep reason, time and attempts in place. RunNow brings back the chosen ones, from attempt 1.
+func TestDeadJobsAreKeptAndRevived(t *testing.T) {
 	withQueueRig(t, 4, func(t *testing.T, r *queueRig) {
 		q, died := r.queue(stream.QueueConfig{}), time.Now()
 		ds := r.receive(q, 0, "0#1 1#1 2#1 3#1")
@@ -27,15 +28,14 @@ func TestQueueDeadLettersAndRedrive(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.powerCut()
 		r.dead("0#1 bad", "1#1 bad", "2#1 bad", "3#1 \uFFFD"+strings.Repeat("é", 509)+"...")
-		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", func(d stream.DeadLetter) bool {
-			r.metrics() // no lock is held
-			return d.Offset == 1 && d.Time.Equal(died)
-		}))(t), 1)
+		second := stream.JobFilter{Offset: new(int64(1))}
+		kit.Eq(t, "the time of its death", r.listJobs(second)[0].Ended.Equal(died), true)
+		r.runNow(second, 1)
 		r.powerCut()
 		q = r.queue(stream.QueueConfig{})
 		r.receive(q, 0, "1#1")
 		r.receive(q, 0, "")
-		kit.Eq(t, "redriven", kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t), 3)
+		kit.Eq(t, "revived", kit.Must(r.jobsOf("q").RunNow(r.ctx, deadJobs))(t), 3)
 		r.receive(q, 0, "0#1 2#1 3#1")
 		kit.Eq(t, "log end", rig.EndOf(t, r.direct(), rig.Jobs0), 4)
 	})
@@ -98,11 +98,11 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 		r.ok(q.Reject(r.ctx, errors.New(strings.Repeat("bad ", 500)), kit.Must(q.Receive(r.ctx, 2))(t)...))
 		r.powerCut()
 		r.counts(0, 0, 0, 2)
-		for d, err := range r.client().Admin().DeadLetters(r.ctx, "q") {
+		for d, err := range r.jobsOf("q").List(r.ctx, deadJobs) {
 			r.ok(err)
 			why := []string{"has no key", "record is too large"}[d.Offset]
-			kit.Contains(t, d.Reason, "bad bad", "dlq has no copy", why)
-			kit.Eq(t, "the reason fits", len(d.Reason) <= 1024, true)
+			kit.Contains(t, d.LastError, "bad bad", "dlq has no copy", why)
+			kit.Eq(t, "the reason fits", len(d.LastError) <= 1024, true)
 		}
 	})
 }
@@ -155,13 +155,13 @@ func TestQueueOfAReadOnlyEngine(t *testing.T) {
 		r.inEveryState()
 		r.o.ReadOnly = true
 		beside := kit.Must(stream.Open("/data", &r.o))(t)
-		_, err := beside.Admin().Redrive(r.ctx, "q", nil)
+		_, err := beside.Jobs("q").RunNow(r.ctx, deadJobs)
 		r.ok(beside.Close())
 		kit.Is(r.t, err, stream.ErrLocked)
 		r.powerCut()
 		r.dead("1#1 rejected") // first: only an open log knows its end after a crash
 		r.counts(3, 0, 1, 1)
-		_, err = r.admin().Redrive(r.ctx, "q", nil)
+		_, err = r.jobsOf("q").RunNow(r.ctx, deadJobs)
 		kit.Is(r.t, err, stream.ErrReadOnly)
 		_, err = r.eng.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
 		kit.Is(r.t, err, stream.ErrReadOnly)
@@ -258,13 +258,13 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("last")})
 			time.Sleep(10 * time.Minute)
 		}
-		f := kit.Must(kit.Must(r.eng.Broker().Partition(rig.Jobs0))(t).Log())(t)
+		f := kit.Must(kit.Must(internals.Broker(r.eng).Partition(rig.Jobs0))(t).Log())(t)
 		marker := f.NewCursor(1)
 		kit.Eq(t, "the first marker is gone", kit.Must(marker.Next(2))(t).Empty(), true)
 		marker.Close()
 		r.dead("1#1 rejected", "3#1 rejected")
 		kit.Eq(t, "removed", r.removedRecords(), 2) // the earlier values of "k"
-		kit.Must(r.client().Admin().Redrive(r.ctx, "q", nil))(t)
+		kit.Must(r.jobsOf("q").RunNow(r.ctx, deadJobs))(t)
 		r.receive(q, 0, "1#1 3#1 5#1 last#1")
 	})
 }
@@ -287,7 +287,7 @@ func TestAdminCallsWhileAQueueIsCreated(t *testing.T) {
 				})
 			}
 			call(func() error {
-				_, err := admin.Redrive(ctx, name, nil)
+				_, err := eng.Jobs(name).RunNow(ctx, deadJobs)
 				return err
 			})
 			call(func() error {
@@ -305,7 +305,7 @@ func TestAdminCallsWhileAQueueIsCreated(t *testing.T) {
 func TestAdminCallsWaitForAQueueThatIsBeingCreated(t *testing.T) {
 	withRunnelRig(t, aboutFiles, 0, func(t *testing.T, r *queueRig) {
 		resumed := make(chan struct{})
-		r.eng.Broker().SuspendJournal(true)
+		internals.Broker(r.eng).SuspendJournal(true)
 		r.sim.Inject(func(op vfs.Op) error {
 			if op.Kind == vfs.OpSync && strings.Contains(op.Name, "/meta/") {
 				<-resumed
@@ -322,7 +322,7 @@ func TestAdminCallsWaitForAQueueThatIsBeingCreated(t *testing.T) {
 			return err
 		})
 		start(func() error {
-			_, err := r.client().Admin().Redrive(r.ctx, "q", nil)
+			_, err := r.jobsOf("q").RunNow(r.ctx, deadJobs)
 			return err
 		})
 		start(func() error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -20,7 +21,7 @@ import (
 
 // failOps makes operations of a kind fail on files whose path has part.
 func (r *queueRig) failOps(kind vfs.OpKind, part string, err error) {
-	r.eng.Broker().SuspendJournal(true)
+	internals.Broker(r.eng).SuspendJournal(true)
 	r.sim.Inject(vfs.Failing(kind, part, err))
 }
 
@@ -148,9 +149,12 @@ func TestQueuePassesOverDamage(t *testing.T) {
 		r.receiveWithin(time.Minute, q, 0, "")
 		r.counts(0, 0, 1, 2)
 		r.explains("offsets [3,4) are corrupt")
-		n, err := r.client().Admin().Redrive(r.ctx, "q", func(stream.DeadLetter) bool { return true })
-		kit.Is(r.t, err, stream.ErrCorrupt)
-		kit.Eq(t, "redriven", n, 1)
+		var listed []error
+		for _, err := range r.jobsOf("q").List(r.ctx, deadJobs) {
+			listed = append(listed, err)
+		}
+		kit.Is(t, errors.Join(listed...), stream.ErrCorrupt)
+		r.runNow(stream.JobFilter{Offset: new(int64(1))}, 1)
 		r.ok(r.eng.SkipCorrupt(r.ctx, rig.Jobs0, 0, 5))
 		synctest.Wait() // the queue reads the log again in the background
 		r.counts(1, 0, 0, 0)
@@ -170,7 +174,7 @@ func TestQueueWithLostKeys(t *testing.T) {
 		f.Open()
 		r.eng = f.Eng
 		kit.Eq(f, "damaged places", len(f.Verify()), 1)
-		f.WantCorrupt(f.Eng.Admin().Redrive(r.ctx, "q", nil))
+		f.WantCorrupt(f.Eng.Jobs("q").RunNow(r.ctx, deadJobs))
 		q = r.queue(c)
 		r.receive(q, 0, "")
 		r.explains("metadata is corrupt")

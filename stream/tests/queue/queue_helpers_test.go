@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -66,7 +67,7 @@ func (r *queueRig) metrics() stream.QueueMetrics { return r.allMetrics().Queues[
 // counts loads the queue first. Metrics alone does not, and the background may or may not have done it.
 func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 	r.t.Helper()
-	if q := r.keeper().Broker().Queues().Queue("q"); q != nil {
+	if q := internals.Broker(r.keeper()).Queues().Queue("q"); q != nil {
 		_, _ = q.Stats(stats.FromLogs) // a closed engine has no counts either
 	}
 	m := r.metrics()
@@ -78,9 +79,9 @@ func (r *queueRig) counts(ready, inWork, waiting, dead int64) {
 func (r *queueRig) dead(want ...string) {
 	r.t.Helper()
 	var got []string
-	for d, err := range r.client().Admin().DeadLetters(r.ctx, "q") {
+	for d, err := range r.jobsOf("q").List(r.ctx, deadJobs) {
 		kit.Check(r.t, err)
-		got = append(got, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.Reason))
+		got = append(got, fmt.Sprintf("%s#%d %s", d.Value, d.Attempts, d.LastError))
 	}
 	kit.Eq(r.t, "dead letters", got, want)
 }
@@ -115,7 +116,7 @@ func (r *queueRig) fill(to stream.TopicPartition, first, end int) {
 		r.awaitArrival()
 		return
 	}
-	f := kit.Must(kit.Must(r.eng.Broker().Partition(to))(r.t).Log())(r.t)
+	f := kit.Must(kit.Must(internals.Broker(r.eng).Partition(to))(r.t).Log())(r.t)
 	r.ok(f.WaitDurable(r.ctx, f.EndOffset()))
 }
 
@@ -154,3 +155,5 @@ func (r *queueRig) runNow(f stream.JobFilter, want int) {
 
 // in returns the header for a job that is due after a delay.
 func in(delay time.Duration) stream.Header { return stream.NotBefore(time.Now().Add(delay)) }
+
+var deadJobs = stream.JobFilter{States: []stream.JobState{stream.JobDead}}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -291,7 +292,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		r.enqueue("", "a", in(time.Hour))
 		r.queue(stream.QueueConfig{})
 		r.jobs(stream.JobFilter{}, "a scheduled")
-		id := meta.PartitionID{Topic: kit.Must(r.eng.Broker().Topic("jobs"))(t).ID()}
+		id := meta.PartitionID{Topic: kit.Must(internals.Broker(r.eng).Topic("jobs"))(t).ID()}
 		r.ok(r.close())
 
 		// The store keeps the count of the jobs, and loses the jobs.

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -117,7 +118,7 @@ func (r *queueRig) start() {
 		r.worker = r.cluster.Start()
 		return
 	}
-	r.o.FS = r.sim
+	hidden.Of(&r.o).FS = r.sim
 	r.eng = kit.Must(stream.Open("/data", &r.o))(r.t)
 	synctest.Wait() // recovered records count as durable after a sync in the background
 	r.worker = nil

@@ -166,8 +166,8 @@ func TestQueueTypedHandler(t *testing.T) {
 		kit.Is(r.t, stop(), context.Canceled)
 		kit.Eq(t, "sum", sum, 3)
 		r.counts(0, 0, 0, 1)
-		for d := range r.client().Admin().DeadLetters(r.ctx, "q") {
-			kit.Contains(t, d.Reason, "value", "JSON")
+		for d := range r.jobsOf("q").List(r.ctx, deadJobs) {
+			kit.Contains(t, d.LastError, "value", "JSON")
 		}
 	})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -207,7 +208,7 @@ func benchmarkQueue(b *testing.B, load string, workers int) {
 
 // BenchmarkQueueStop stops a Run that has the greatest number of workers, all idle.
 func BenchmarkQueueStop(b *testing.B) {
-	eng := kit.Must(stream.Open("/data", &stream.Options{FS: vfs.NewSim(1), MinFree: -1}))(b)
+	eng := kit.Must(stream.Open("/data", internals.OnFS(vfs.NewSim(1), stream.Options{MinFree: -1})))(b)
 	defer eng.Close()
 	rig.Create(b, eng, "jobs", 1)
 	c := stream.QueueConfig{Group: "q", Topics: []string{"jobs"}, Workers: 100_000}
@@ -217,7 +218,7 @@ func BenchmarkQueueStop(b *testing.B) {
 		ctx, cancel := context.WithCancel(b.Context())
 		var run sync.WaitGroup
 		run.Go(func() { _ = q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil }) })
-		for kit.Must(eng.Broker().Queues().Queue("q").Stats(stats.FromStore))(b).Partitions[0].Requests < c.Workers {
+		for kit.Must(internals.Broker(eng).Queues().Queue("q").Stats(stats.FromStore))(b).Partitions[0].Requests < c.Workers {
 			runtime.Gosched()
 		}
 		b.StartTimer()

@@ -52,7 +52,7 @@ func TestQueueNameIsNoGroupName(t *testing.T) {
 		for _, name := range []string{"offsets", "member"} {
 			_, err := r.client().NewQueue(r.ctx, stream.QueueConfig{Group: name, Topics: []string{"jobs"}})
 			kit.Is(r.t, err, stream.ErrInconsistentProtocol)
-			_, err = admin.Redrive(r.ctx, name, nil)
+			_, err = r.jobsOf(name).RunNow(r.ctx, deadJobs)
 			kit.Is(r.t, err, stream.ErrInconsistentProtocol)
 		}
 		c, err := r.direct().NewConsumer(r.ctx, stream.ConsumerConfig{Group: "q", Topics: []string{"jobs"}})

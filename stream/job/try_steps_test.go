@@ -27,14 +27,14 @@ func TestStepsOutlastFailuresCrashesAndDeath(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if _, err := job.Step(ctx, "mail", func(ctxType) (int, error) { return 0, mail }); err != nil {
+				if _, err := job.Try(ctx, "mail", job.Retry{}, func(ctxType) (int, error) { return 0, mail }); err != nil {
 					return err
 				}
 				return j.Finish(ctx, charge)
 			}
 		}
 		r.run(handler(errBroken))
-		kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, `step "mail": broken`)
+		kit.Says(r, r.enqueue("a").Wait(r.Context()), job.ErrDead, `step "mail" has failed in attempt 2: broken`)
 		r.powerCut()
 		r.run(handler(nil))
 		kit.Must(r.q.Jobs().RunNow(r.Context(), stream.JobFilter{ID: "a"}))(r)
@@ -43,23 +43,20 @@ func TestStepsOutlastFailuresCrashesAndDeath(t *testing.T) {
 	})
 }
 
-func TestStepsInParallelNestedAndRepeated(t *testing.T) {
+func TestStepsInParallelAndNested(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
 			var all sync.WaitGroup
 			for i := range 20 {
 				all.Go(func() {
-					got, err := job.Step(ctx, fmt.Sprint(i), value(i*j.Attempt))
+					got, err := job.Try(ctx, fmt.Sprint(i), job.Retry{}, value(i*j.Attempt))
 					if got != i || err != nil {
 						r.Errorf("step %d: %d, %v", i, got, err)
 					}
 				})
 			}
 			all.Wait()
-			inner, err := job.Step(ctx, "outer", func(ctxType) (string, error) { return "", errBroken })
-			if err != nil {
-				inner, err = job.Step(ctx, "outer", func(ctx ctxType) (string, error) { return r.step(ctx, "inner") })
-			}
+			inner, err := job.Try(ctx, "outer", job.Retry{}, func(ctx ctxType) (string, error) { return r.step(ctx, "inner") })
 			if err != nil || j.Attempt == 1 {
 				return errors.Join(err, errBroken)
 			}
@@ -74,7 +71,7 @@ func TestStepsInParallelNestedAndRepeated(t *testing.T) {
 func TestStepReturnsTheDecodedValueAtOnce(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
-			got, _ := job.Step(ctx, "a", value[any](1))
+			got, _ := job.Try(ctx, "a", job.Retry{}, value[any](1))
 			return j.Finish(ctx, fmt.Sprintf("%T", got))
 		})
 		r.enqueue("a")
@@ -90,11 +87,11 @@ func TestErrorsDecideTheAttempt(t *testing.T) {
 		call  func(ctxType, *textJob) error
 	}{
 		`"step:big" has 1048578 bytes`: {stream.JobDead, func(ctx ctxType, _ *textJob) error {
-			return errOf(job.Step(ctx, "big", value(strings.Repeat(huge, 16))))
+			return errOf(job.Try(ctx, "big", job.Retry{}, value(strings.Repeat(huge, 16))))
 		}},
 		"the result has 65538 bytes": {stream.JobDead, func(ctx ctxType, j *textJob) error { return j.Finish(ctx, huge) }},
 		`step "chan": invalid record: the value has no JSON form`: {stream.JobDead, func(ctx ctxType, _ *textJob) error {
-			return errOf(job.Step(ctx, "chan", value(make(chan int))))
+			return errOf(job.Try(ctx, "chan", job.Retry{}, value(make(chan int))))
 		}},
 		"finish: invalid record": {stream.JobDead, func(ctx ctxType, j *textJob) error { return j.Finish(ctx, make(chan int)) }},
 		"the name has 0 bytes":   {stream.JobDead, func(ctx ctxType, _ *textJob) error { return job.Sleep(ctx, "", 0) }},
@@ -102,10 +99,10 @@ func TestErrorsDecideTheAttempt(t *testing.T) {
 			return job.Sleep(ctx, huge[:1001], 0)
 		}},
 		"used twice": {stream.JobRetrying, func(ctx ctxType, _ *textJob) error {
-			return errOf(job.Step(ctx, "before", value("")))
+			return errOf(job.Try(ctx, "before", job.Retry{}, value("")))
 		}},
 		"cannot wait inside a step": {stream.JobRetrying, func(ctx ctxType, _ *textJob) error {
-			return errOf(job.Step(ctx, "a", func(ctx ctxType) (int, error) { return 0, job.Sleep(ctx, "b", 0) }))
+			return errOf(job.Try(ctx, "a", job.Retry{}, func(ctx ctxType) (int, error) { return 0, job.Sleep(ctx, "b", 0) }))
 		}},
 		"unknown topic": {stream.JobRetrying, func(ctx ctxType, j *textJob) error {
 			return j.Finish(ctx, nil, stream.Record{Topic: "missing"})
@@ -128,7 +125,9 @@ func TestErrorsDecideTheAttempt(t *testing.T) {
 			r.enqueue("a")
 			r.wantJob("a", c.state, 1, lastError)
 			r.wantEvents("before")
-			kit.Eq(r, "notes", kit.Must(r.q.Jobs().Notes(r.Context(), "a"))(r), map[string][]byte{"step:before": []byte(`"before"`)})
+			notes := kit.Must(r.q.Jobs().Notes(r.Context(), "a"))(r)
+			delete(notes, "try:a") // of the step that the error has cut off
+			kit.Eq(r, "notes", notes, map[string][]byte{"step:before": []byte(`"before"`)})
 		})
 	}
 }
@@ -138,7 +137,7 @@ func TestRejectionOutranksOtherDecisions(t *testing.T) {
 	for _, name := range []string{"sleep", "twice"} {
 		withRig(t, job.Config{}, func(r *rig) {
 			r.run(func(ctx ctxType, _ *textJob) error {
-				_, _ = job.Step(ctx, "slow", func(ctxType) (chan int, error) {
+				_, _ = job.Try(ctx, "slow", job.Retry{}, func(ctxType) (chan int, error) {
 					if name == "sleep" {
 						_ = job.Sleep(ctx, "a", day)
 					} else {
@@ -159,7 +158,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 	type payment struct{ Cents int }
 	withRig(t, job.Config{}, func(r *rig) {
 		old := func(ctx ctxType, j *textJob) error {
-			got, _ := job.Step(ctx, "charge", value(receipt{fmt.Sprint("at attempt ", j.Attempt)}))
+			got, _ := job.Try(ctx, "charge", job.Retry{}, value(receipt{fmt.Sprint("at attempt ", j.Attempt)}))
 			_ = job.Sleep(ctx, "pause", time.Hour)
 			return j.Finish(ctx, got.ID)
 		}
@@ -168,7 +167,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 		kit.Advance(time.Second)
 		r.powerCut()
 		r.run(func(ctx ctxType, _ *textJob) error {
-			if _, err := job.Step(ctx, "charge", value(payment{1})); !errors.Is(err, job.ErrWrongType) {
+			if _, err := job.Try(ctx, "charge", job.Retry{}, value(payment{1})); !errors.Is(err, job.ErrWrongType) {
 				r.Error(err)
 			}
 			return nil
@@ -190,7 +189,7 @@ func TestWorkIsSavedAfterTheContextHasEnded(t *testing.T) {
 				kind.Timeout = time.Second
 			}
 			kind.Handle(r.q, func(ctx ctxType, j *textJob) error {
-				_, err := job.Step(ctx, "slow", func(ctx ctxType) (int, error) {
+				_, err := job.Try(ctx, "slow", job.Retry{}, func(ctx ctxType) (int, error) {
 					r.record("slow")
 					<-ctx.Done()
 					return 1, nil
@@ -222,7 +221,7 @@ func TestStepThatIsNotSavedFailsTheAttempt(t *testing.T) {
 	withDiskRig(t, job.Config{}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
 			lift := func() {}
-			_, err := job.Step(ctx, "a", func(ctxType) (int, error) {
+			_, err := job.Try(ctx, "a", job.Retry{}, func(ctxType) (int, error) {
 				if j.Attempt == 1 {
 					lift = streamtest.FailMetadata(r, r.eng)
 				}
@@ -242,7 +241,7 @@ func TestStepThatIsNotSavedFailsTheAttempt(t *testing.T) {
 func TestCancelAndReplaceStopAWorkflow(t *testing.T) {
 	withRig(t, job.Config{Workers: 3}, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
-			args, _ := job.Step(ctx, "slow", func(ctxType) (string, error) {
+			args, _ := job.Try(ctx, "slow", job.Retry{}, func(ctxType) (string, error) {
 				time.Sleep(time.Minute)
 				return j.Args, nil
 			})
@@ -297,7 +296,7 @@ func TestProgress(t *testing.T) {
 func TestCallsOutsideAHandler(t *testing.T) {
 	ctx := context.Background()
 	for _, err := range []error{
-		errOf(job.Step(ctx, "a", value(1))), job.Sleep(ctx, "a", 0), errOf(job.Await[int](ctx, "a", 0)),
+		errOf(job.Try(ctx, "a", job.Retry{}, value(1))), job.Sleep(ctx, "a", 0), errOf(job.Await[int](ctx, "a", 0)),
 		errOf(job.All[int](ctx, "a")), job.Progress(ctx, 1),
 	} {
 		kit.Says(t, err, stream.ErrInvalidConfig, "not that of a handler")
