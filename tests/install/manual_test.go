@@ -100,13 +100,12 @@ func TestManualLinksResolve(t *testing.T) {
 	}
 }
 
-// The index leads to every page of the manual. A file of one line only redirects the links in the doc comments of earlier releases.
+// The index leads to every page of the manual.
 func TestIndexHasEveryPage(t *testing.T) {
 	const indexPage = "docs/README.md"
 	index := readFile(t, indexPage)
 	for _, page := range findFiles(t, "docs", ".md") {
-		isRedirect := strings.Count(readFile(t, page), "\n") == 1
-		if page != indexPage && !isRedirect && !strings.Contains(index, "]("+strings.TrimPrefix(page, "docs/")+")") {
+		if page != indexPage && !strings.Contains(index, "]("+strings.TrimPrefix(page, "docs/")+")") {
 			t.Errorf("%s has no link to %s", indexPage, page)
 		}
 	}

@@ -419,3 +419,12 @@ func TestSyncFailsAfterALossOfPower(t *testing.T) {
 		}
 	}
 }
+
+// Programs store and export partition states, so their numbers and names stay.
+func TestPartitionStatesAreStable(t *testing.T) {
+	states := []stream.PartitionState{
+		stream.PartitionOK, stream.PartitionDiskFull, stream.PartitionDamaged, stream.PartitionFailed,
+		stream.PartitionDeleting,
+	}
+	kit.Eq(t, "states", fmt.Sprintf("%d %[1]q", states), `[0 1 2 3 4] ["ok" "disk full" "damaged" "failed" "deleting"]`)
+}

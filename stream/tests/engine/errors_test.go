@@ -144,3 +144,25 @@ func TestConfigsReportAllFaultsAtOnce(t *testing.T) {
 	_, err = eng.NewConsumer(t.Context(), stream.ConsumerConfig{Topics: []string{"a/b"}})
 	kit.Is(t, err, stream.ErrInvalidTopic)
 }
+
+// KindOf and the functions for a handler's errors see through wrapping.
+func TestInspectingErrors(t *testing.T) {
+	type facts struct {
+		kind                      error
+		rejection, snooze, delays bool
+		delay                     time.Duration
+	}
+	for err, want := range map[error]facts{
+		nil:                             {},
+		errors.New("mail"):              {},
+		stream.Reject(stream.ErrClosed): {kind: stream.ErrClosed, rejection: true},
+		fmt.Errorf("mail: %w", stream.Snooze(time.Hour)): {snooze: true, delays: true, delay: time.Hour},
+		stream.RetryAfter(0, stream.ErrTimeout):          {kind: stream.ErrTimeout, delays: true},
+	} {
+		got := facts{kind: stream.KindOf(err), rejection: stream.IsRejection(err), snooze: stream.IsSnooze(err)}
+		got.delay, got.delays = stream.DelayOf(err)
+		if got != want {
+			t.Errorf("%v: got %+v, want %+v", err, got, want)
+		}
+	}
+}
