@@ -20,7 +20,7 @@ import (
 // An engine's Admin also implements backend.Backend. This file has the methods that apply to whole queues, and the methods of the
 // optional interfaces.
 
-type jobsBackend = backend.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount]
+type jobsBackend = backend.Backend[QueueInfo, Job, JobFilter, JobState, ChildJob]
 
 var _ interface {
 	jobsBackend

@@ -109,7 +109,7 @@ func (a *engineAttempt) Save(ctx context.Context, note client.Note, records []Re
 	call := &txnCall{records: records, observed: observed}
 	var children []notes.NewChild
 	for i, r := range call.records {
-		if name, ok := r.header(HeaderChild); ok {
+		if name, ok := r.header(kafka.HeaderChild); ok {
 			call.linked = append(call.linked, i)
 			children = append(children, notes.NewChild{Name: string(name), Topic: r.Topic})
 		}

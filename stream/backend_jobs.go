@@ -134,7 +134,7 @@ func (a admin) PageJobs(ctx context.Context, name string, state JobState, from s
 	return jobs, "", err
 }
 
-func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]DeadCount, error) {
+func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]backend.DeadCount, error) {
 	if err := checkJobLimit(limit); err != nil {
 		return nil, err
 	}
@@ -151,11 +151,11 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]Dea
 		jobs[rules.KindOf(job.Status.Reason)] += int(job.Status.Len())
 	}
 
-	var counts []DeadCount
+	var counts []backend.DeadCount
 	for kind, n := range jobs {
-		counts = append(counts, DeadCount{kind, n})
+		counts = append(counts, backend.DeadCount{kind, n})
 	}
-	slices.SortFunc(counts, func(a, b DeadCount) int {
+	slices.SortFunc(counts, func(a, b backend.DeadCount) int {
 		return cmp.Or(cmp.Compare(b.Jobs, a.Jobs), strings.Compare(a.ErrorKind, b.ErrorKind))
 	})
 	return counts, nil
@@ -235,7 +235,7 @@ func (a admin) JobNotes(ctx context.Context, name, id string, at *ledger.Place) 
 		return nil, err
 	}
 	notes := map[string][]byte{}
-	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: SignalPrefix} {
+	for kind, prefix := range map[jobtable.NoteKind]string{jobtable.HandlerNote: "", jobtable.SignalNote: kafka.SignalPrefix} {
 		for n, err := range q.Reader.Notes(ctx, *at, kind, "") {
 			if err != nil {
 				return nil, err

@@ -58,9 +58,6 @@ const (
 	MaxJobChildren = 100_000
 )
 
-// SignalPrefix begins the name of the note that holds a signal: Jobs.Signal stores the signal "paid" as the note "signal:paid".
-const SignalPrefix = "signal:"
-
 var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
 
 func (d *Delivery) attempt() attempt {
@@ -107,7 +104,7 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 // value that stays with the job. It survives attempts, crashes and the job's death, and is deleted when the job is finished. So a
 // handler can skip the work that an earlier attempt has done, or show its progress. Save keeps none of its arguments.
 //
-// The name has 1 to 1024 bytes, and does not begin with SignalPrefix. The records are handled as in Finish. A record with the
+// The name has 1 to 1024 bytes, and does not begin with "signal:". The records are handled as in Finish. A record with the
 // header Child becomes a child of the job, which costs a second sync.
 //
 // After ErrOutcomeUnknown, return the error, and check with Saved in the next attempt. Errors: ErrInvalidRecord for an invalid
@@ -126,7 +123,7 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) er
 	if err := d.check(ctx); err != nil {
 		return err
 	}
-	if strings.HasPrefix(name, SignalPrefix) {
+	if strings.HasPrefix(name, kafka.SignalPrefix) {
 		return fmt.Errorf("%w: the note %.100q would be a signal, which only Jobs.Signal sets", kafka.ErrInvalidRecord, name)
 	}
 	records := d.copyNext(next)
@@ -141,8 +138,8 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) er
 	return d.attempt().Save(ctx, note, records)
 }
 
-// Saved returns the value of the job's note with this name. The value belongs to the caller. To read a signal, put SignalPrefix
-// before its name.
+// Saved returns the value of the job's note with this name. The value belongs to the caller. Jobs.Signal stores the signal
+// "paid" as the note "signal:paid".
 func (d *Delivery) Saved(name string) (value []byte, ok bool, err error) {
 	if d.attempt() == nil {
 		return nil, false, errNoEngine
@@ -231,4 +228,4 @@ func Replace(limit time.Duration) Header {
 //
 // The header has no effect on a record that is produced in any other way. A cluster without FullQueues refuses the record with
 // ErrUnsupported.
-func Child(name string) Header { return Header{Key: HeaderChild, Value: []byte(name)} }
+func Child(name string) Header { return Header{Key: kafka.HeaderChild, Value: []byte(name)} }

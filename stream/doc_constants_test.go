@@ -17,11 +17,9 @@ func TestConstantsAreThoseOfTheQueue(t *testing.T) {
 	kit.Eq(t, "MaxJobNoteBytes", stream.MaxJobNoteBytes, notes.MaxNoteBytes)
 	kit.Eq(t, "MaxJobChildren", stream.MaxJobChildren, notes.MaxChildren)
 	kit.Eq(t, "MaxJobID", stream.MaxJobID, jobtable.MaxID)
-	kit.Eq(t, "SignalPrefix", stream.SignalPrefix, kafka.SignalPrefix)
 	kit.Eq(t, "HeaderDue", stream.HeaderDue, kafka.HeaderDue)
 	kit.Eq(t, "HeaderDeadline", stream.HeaderDeadline, kafka.HeaderDeadline)
 	kit.Eq(t, "HeaderJobID", stream.HeaderJobID, kafka.HeaderJobID)
 	kit.Eq(t, "HeaderReplace", stream.HeaderReplace, kafka.HeaderReplace)
-	kit.Eq(t, "HeaderChild", stream.HeaderChild, kafka.HeaderChild)
 	kit.Eq(t, "HeaderKind", stream.HeaderKind, kafka.HeaderKind)
 }

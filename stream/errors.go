@@ -42,8 +42,6 @@ var (
 	ErrNoSubscription error = kafka.ErrNoSubscription
 	// ErrFenced: a newer instance with the same name has taken over.
 	ErrFenced error = kafka.ErrFenced
-	// ErrOutOfOrderSequence: an idempotent producer's batch does not have the next sequence number.
-	ErrOutOfOrderSequence error = kafka.ErrOutOfOrderSequence
 	// ErrRebalance: the group is rebalancing.
 	ErrRebalance error = kafka.ErrRebalance
 	// ErrUnknownMember: the group does not know the member.

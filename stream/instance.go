@@ -173,7 +173,7 @@ func (in *Instance) Metrics() Metrics {
 		return eng.Metrics()
 	}
 	m := Metrics{At: time.Now()}
-	*hidden.Of(&m) = new(backend.KnownMetrics)
+	hidden.Of(&m).Known = new(backend.KnownMetrics)
 	if isRunning && eng == nil && in.Options.Remote != nil {
 		m.Standby = &standby
 	}

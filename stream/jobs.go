@@ -32,8 +32,6 @@ const (
 	HeaderJobID = "runnel.id"
 	// HeaderReplace holds milliseconds as decimal text; see Replace.
 	HeaderReplace = "runnel.replace"
-	// HeaderChild holds a name; see Child.
-	HeaderChild = "runnel.child"
 	// HeaderKind holds the name of a job's kind, which package stream/job sets. JobFilter.Kind selects by it, and
 	// Metrics.JobKinds counts by it.
 	HeaderKind = "runnel.kind"
@@ -160,7 +158,7 @@ type Job struct {
 	// Suspended is set for a scheduled job that a signal or the end of its children can start before Due; see Suspend. Due is
 	// zero if the suspension has no time limit.
 	Suspended bool
-	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.NotesOf and Jobs.ChildrenOf.
+	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.Notes and Jobs.Timeline.
 	HasNotes bool
 	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
 	ResultForgotten bool `json:",omitzero"`
@@ -211,7 +209,9 @@ type JobFilter struct {
 	Partition *int32 // such as new(int32(3))
 	Offset    *int64
 	Error     string // a substring of Job.LastError
-	ErrorKind string // see DeadCount
+	// ErrorKind is Job.LastError with "*" in place of each word that is likely to differ from job to job: a word that contains "@", or
+	// that has four or more characters and contains a digit.
+	ErrorKind string
 	// All must be set to call Cancel, CancelTree, RunNow or Reschedule with an otherwise empty filter. That keeps an ID that is
 	// "" by mistake from changing every job.
 	All bool

@@ -89,7 +89,7 @@ func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error 
 	return j.backend().SignalJob(usercode.OrBackground(ctx), j.queue, id, name, value)
 }
 
-// Notes returns the notes of the open or dead job with this id. The names of its signals begin with SignalPrefix.
+// Notes returns the notes of the open or dead job with this id. The names of its signals begin with "signal:".
 // Errors: ErrUnknownJob.
 func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) {
 	if err := j.check(); err != nil {
@@ -98,20 +98,18 @@ func (j *Jobs) Notes(ctx context.Context, id string) (map[string][]byte, error) 
 	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, id, nil)
 }
 
-// NotesOf is like Notes, but finds the job by its Topic, Partition and Offset, so the job needs no id. A finished job has no
-// notes.
-func (j *Jobs) NotesOf(ctx context.Context, job Job) (map[string][]byte, error) {
+// NotesOf implements internals.NotesOf.
+func (jobsInside) NotesOf(ctx context.Context, j *Jobs, job Job) (map[string][]byte, error) {
 	if err := j.check(); err != nil {
 		return nil, err
 	}
-	return j.backend().JobNotes(usercode.OrBackground(ctx), j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
+	return j.backend().JobNotes(ctx, j.queue, "", new(placeOf(job.Topic, job.Partition, job.Offset)))
 }
 
-// ChildrenOf yields the children of a job, sorted by name. It finds the job by its Topic, Partition and Offset. A finished job
-// has no children.
-func (j *Jobs) ChildrenOf(ctx context.Context, job Job) iter.Seq2[ChildJob, error] {
+// ChildrenOf implements internals.ChildrenOf.
+func (jobsInside) ChildrenOf(ctx context.Context, j *Jobs, job Job) iter.Seq2[ChildJob, error] {
 	if err := j.check(); err != nil {
 		return func(yield func(ChildJob, error) bool) { yield(ChildJob{}, err) }
 	}
-	return j.backend().ListChildren(usercode.OrBackground(ctx), j.queue, placeOf(job.Topic, job.Partition, job.Offset), "")
+	return j.backend().ListChildren(ctx, j.queue, placeOf(job.Topic, job.Partition, job.Offset), "")
 }

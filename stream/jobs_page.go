@@ -5,11 +5,12 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// maxJobPage bounds the memory and the time of one call of Jobs.Page or Jobs.CountDead.
+// maxJobPage bounds the memory and the time of one call of Jobs.Page, or of a count of dead jobs.
 const maxJobPage = 100_000
 
 // Page returns up to limit jobs of one state, for a screen that shows a few at a time. Its cost does not grow with the
@@ -40,20 +41,10 @@ func checkJobLimit(limit int) error {
 	return nil
 }
 
-// DeadCount is the number of dead jobs whose last errors are of one kind.
-type DeadCount struct {
-	// ErrorKind is the error's text, with "*" in place of each word that is likely to differ from job to job: a word that
-	// contains "@", or that has four or more characters and contains a digit. JobFilter.ErrorKind selects the jobs.
-	ErrorKind string
-	Jobs      int
-}
-
-// CountDead groups the dead jobs by their errors, the most frequent first. If there are more than limit dead jobs, it
-// counts a sample of about that size. Each partition contributes its share, taken from the jobs that died first. It
-// reads no record. Errors: ErrInvalidConfig for a limit outside 1 to 100 000.
-func (j *Jobs) CountDead(ctx context.Context, limit int) ([]DeadCount, error) {
+// CountDead implements internals.CountDead.
+func (jobsInside) CountDead(ctx context.Context, j *Jobs, limit int) ([]backend.DeadCount, error) {
 	if err := j.check(); err != nil {
 		return nil, err
 	}
-	return j.backend().CountDeadJobs(usercode.OrBackground(ctx), j.queue, limit)
+	return j.backend().CountDeadJobs(ctx, j.queue, limit)
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -63,10 +62,10 @@ type Metrics struct {
 	SkippedRecords map[string]int64
 
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
-	knownPart
+	metricsPart
 }
 
-type knownPart = hidden.Part[*backend.KnownMetrics] // nil: all figures are known
+type metricsPart = hidden.Part[metricsInside]
 
 // Histogram counts durations in fixed buckets from 100 µs to 6 h. It is a plain value, and empty when zero. Its methods
 // are those of [kafka.Histogram]:

@@ -6,42 +6,19 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// MetricFamily is one metric with its samples, in the form that a monitoring system expects.
-type MetricFamily struct {
-	Name, Help string
-	Kind       MetricKind
-	Labels     []string // the names
-	Samples    []MetricSample
+// metricsInside is what the other packages of this module can reach of a Metrics.
+type metricsInside struct {
+	Known *backend.KnownMetrics // nil: all figures are known
 }
 
-// MetricKind is the type of a metric, by Prometheus's name.
-type MetricKind string
-
-// The kinds of metrics.
-const (
-	MetricCounter   MetricKind = "counter"
-	MetricGauge     MetricKind = "gauge"
-	MetricHistogram MetricKind = "histogram"
-)
-
-// MetricSample is the value of a metric for one set of labels.
-type MetricSample struct {
-	Labels    []string   // the values, in the order of MetricFamily.Labels; read only
-	Value     float64    // of a counter or a gauge
-	Histogram *Histogram // of a histogram
-}
-
-// Families returns the snapshot as named metrics, for WritePrometheus and other exporters. Every snapshot has the same
-// families in the same order, some without samples. Names begin with runnel_, and times are in seconds. A figure that a
-// cluster's client does not know has no sample, although its field is 0 or has an earlier value.
-//
-// The values of labels are valid UTF-8, and differ if the names of groups, queues or producers do. A name that is not
-// UTF-8, or has control characters other than line feeds, appears as a quoted Go string.
-func (m Metrics) Families() []MetricFamily {
+// Families returns a snapshot as named metrics, for WritePrometheus and package prom. Every snapshot has the same families in the same
+// order, some without samples.
+func (metricsInside) Families(m Metrics) []backend.MetricFamily {
 	engine := newMetricTable("runnel_", Metrics.rows)
 	queues := newMetricTable("runnel_queue_", QueueMetrics.rows, "queue")
 	m.addKnown(engine, queues)
@@ -92,7 +69,7 @@ func (m Metrics) Families() []MetricFamily {
 
 // addKnown fills the tables of the engine and of the queues. For a cluster's client, it leaves out the figures that are unknown.
 func (m Metrics) addKnown(engine *metricTable[Metrics], queues *metricTable[QueueMetrics]) {
-	known := *hidden.Of(&m)
+	known := hidden.Of(&m).Known
 	if known == nil {
 		engine.add(m)
 		queues.addEach(m.Queues)
@@ -108,26 +85,26 @@ func (m Metrics) addKnown(engine *metricTable[Metrics], queues *metricTable[Queu
 // metricRow defines a metric, and has its value for one subject.
 type metricRow struct {
 	name, help string
-	kind       MetricKind
-	sample     MetricSample
+	kind       backend.MetricKind
+	sample     backend.MetricSample
 }
 
 func counter(name, help string, value float64) metricRow {
-	return metricRow{name, help, MetricCounter, MetricSample{Value: value}}
+	return metricRow{name, help, backend.MetricCounter, backend.MetricSample{Value: value}}
 }
 
 func gauge(name, help string, value float64) metricRow {
-	return metricRow{name, help, MetricGauge, MetricSample{Value: value}}
+	return metricRow{name, help, backend.MetricGauge, backend.MetricSample{Value: value}}
 }
 
 func histogram(name, help string, h Histogram) metricRow {
-	return metricRow{name, help, MetricHistogram, MetricSample{Histogram: &h}}
+	return metricRow{name, help, backend.MetricHistogram, backend.MetricSample{Histogram: &h}}
 }
 
 // metricTable collects the metrics of one kind of subject, such as queues.
 type metricTable[Subject any] struct {
 	rows     func(Subject) []metricRow
-	families []MetricFamily // one for each row
+	families []backend.MetricFamily // one for each row
 }
 
 func newMetricTable[Subject any](
@@ -137,7 +114,7 @@ func newMetricTable[Subject any](
 	var none Subject
 	for _, row := range rows(none) {
 		t.families = append(t.families,
-			MetricFamily{Name: prefix + row.name, Help: row.help, Kind: row.kind, Labels: slices.Clone(labels)})
+			backend.MetricFamily{Name: prefix + row.name, Help: row.help, Kind: row.kind, Labels: slices.Clone(labels)})
 	}
 	return t
 }

@@ -1,6 +1,10 @@
 package stream
 
-import "time"
+import (
+	"time"
+
+	"github.com/runnelmq/runnel/internal/backend"
+)
 
 // ForwarderMetrics describes a running call of cluster.Forward. Its counters start at 0 with each call.
 type ForwarderMetrics struct {
@@ -58,7 +62,7 @@ func (e *Engine) explainForwarder(group string, explanations []Explanation) {
 	}
 }
 
-func forwarderFamilies(forwarders map[string]ForwarderMetrics) []MetricFamily {
+func forwarderFamilies(forwarders map[string]ForwarderMetrics) []backend.MetricFamily {
 	table := newMetricTable("runnel_forwarder_", ForwarderMetrics.rows, "forwarder")
 	table.addEach(forwarders)
 	return table.families

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
 )
 
@@ -33,7 +34,7 @@ type OutboxMetrics struct {
 // OutboxReports returns the registry to which outbox relays report their metrics. Package internals calls it.
 func (a admin) OutboxReports() *client.Reports[OutboxMetrics] { return &a.e.outboxes }
 
-func outboxFamilies(outboxes map[string]OutboxMetrics) []MetricFamily {
+func outboxFamilies(outboxes map[string]OutboxMetrics) []backend.MetricFamily {
 	relays := newMetricTable("runnel_outbox_", OutboxMetrics.relayRows, "outbox")
 	relays.addEach(outboxes)
 	tables := newMetricTable("runnel_outbox_", OutboxMetrics.tableRows, "outbox")

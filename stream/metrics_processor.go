@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
 )
 
@@ -78,7 +79,7 @@ func (a admin) Processors() *client.Processors { return &a.e.processors }
 
 // processorFamilies returns the metrics of the processors, without the figures that an instance does not know. now is the time of
 // the snapshot.
-func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []MetricFamily {
+func processorFamilies(processors map[string]ProcessorMetrics, now time.Time) []backend.MetricFamily {
 	const prefix, label = "runnel_processor_", "processor"
 	instances := newMetricTable(prefix, func(m ProcessorMetrics) []metricRow { return m.instanceRows(now) }, label)
 	instances.addEach(processors)

@@ -7,13 +7,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 )
 
-// WritePrometheus writes the snapshot's Families in Prometheus's text format, version 0.0.4. Package stream/prom has the
+// WritePrometheus writes the snapshot in Prometheus's text format, version 0.0.4. Package stream/prom has the
 // same metrics for a program that uses Prometheus's client library.
+//
+// Names begin with runnel_, and times are in seconds. A figure that a cluster's client does not know has no sample, although its field is
+// 0 or has an earlier value. The values of labels are valid UTF-8, and differ if the names of groups, queues or producers do. A name that
+// is not UTF-8, or has control characters other than line feeds, appears as a quoted Go string.
 func (m Metrics) WritePrometheus(w io.Writer) error {
 	out := bufio.NewWriter(w)
-	for _, f := range m.Families() {
+	for _, f := range hidden.Of(&m).Families(m) {
 		if len(f.Samples) > 0 {
 			fmt.Fprintf(out, "# HELP %s %s\n# TYPE %s %s\n", f.Name, f.Help, f.Name, f.Kind)
 		}
@@ -22,7 +29,7 @@ func (m Metrics) WritePrometheus(w io.Writer) error {
 			for i, name := range f.Labels {
 				labels[i] = formatLabel(name, s.Labels[i])
 			}
-			if f.Kind == MetricHistogram {
+			if f.Kind == backend.MetricHistogram {
 				writeHistogram(out, f.Name, labels, s.Histogram)
 			} else {
 				writeSample(out, f.Name, labels, s.Value)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -162,7 +163,7 @@ func TestHealthyProcessorRaisesNoAlert(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 
 		watched := regexp.MustCompile(`lag_|skipped|failed|failing|stuck|dead|holding|loading|incomplete`)
-		for _, family := range append(e.Metrics().Families(), c.Metrics().Families()...) {
+		for _, family := range append(internals.FamiliesOf(e.Metrics()), internals.FamiliesOf(c.Metrics())...) {
 			for _, sample := range family.Samples {
 				if watched.MatchString(family.Name) && sample.Value != 0 {
 					t.Errorf("%s%v is %v", family.Name, sample.Labels, sample.Value)

@@ -61,7 +61,6 @@ func (f *clusterFlags) addTarget(c *cobra.Command) {
 		"replicas of new topics (default: the cluster's, but at least 3 if it has 3 brokers)")
 	c.Flags().IntVar(&f.options.MaxRequestBytes, "max-request-size", 0,
 		"largest request in `bytes`, for brokers that accept less than 1 MiB (default 1048576)")
-	c.Flags().BoolVar(&f.options.SkipVersionCheck, "skip-version-check", false, "has no effect: no broker is refused")
 	f.options.TopicDefaults = map[string]string{}
 	c.Flags().Func("config", "a further `name=value` for new topics, such as compression.type=zstd", func(s string) error {
 		name, value, _ := strings.Cut(s, "=")

@@ -45,7 +45,7 @@ import (
 )
 
 // Backend gives access to the queues of one client, by name. Most methods implement a method of stream.Jobs.
-type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] interface {
+type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob any] interface {
 	Finder
 	// QueueNames returns the names of all queues, sorted.
 	QueueNames(ctx context.Context) ([]string, error)
@@ -62,6 +62,9 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	WaitForJob(ctx context.Context, queue string, t wait.Ticket) (Job, error)
 	ListJobs(ctx context.Context, queue string, f JobFilter) iter.Seq2[Job, error]
 	PageJobs(ctx context.Context, queue string, state JobState, from string, limit int) (jobs []Job, next string, err error)
+	// CountDeadJobs groups the dead jobs by their errors, the most frequent first. If there are more than limit dead jobs, it counts a
+	// sample of about that size. Each partition contributes its share, taken from the jobs that died first. It reads no record.
+	// Errors: kafka.ErrInvalidConfig for a limit outside 1 to 100 000.
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
 	// ChangeJobs implements Cancel, CancelTree, RunNow and Reschedule. Only Reschedule uses at.
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
@@ -75,13 +78,13 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob, DeadCount any] inter
 	JobTimeline(ctx context.Context, queue string, at ledger.Place, id string) ([]timeline.Entry, error)
 	// JobNote is Notes for one note of the handler.
 	JobNote(ctx context.Context, queue, id, name string) (value []byte, ok bool, err error)
-	// JobNotes implements Notes, or NotesOf if at is not nil.
+	// JobNotes implements Notes. If at is not nil, it finds the job there; a finished job has no notes.
 	JobNotes(ctx context.Context, queue, id string, at *ledger.Place) (map[string][]byte, error)
 	// ListNotes yields the handler's notes or the signals of a job, by name from first on. A signal's name has no prefix.
 	ListNotes(ctx context.Context, queue string, at ledger.Place, kind jobtable.NoteKind, first string) iter.Seq2[client.Note, error]
 	// PageUndos returns the next undos that the queue's jobs hold, for job.Queue.Rehearse.
 	PageUndos(ctx context.Context, queue string, from query.UndoCursor) (query.UndoPage, error)
-	// ListChildren is ChildrenOf from the name first on.
+	// ListChildren yields the children of a job, sorted by name, from the name first on. A finished job has none.
 	ListChildren(ctx context.Context, queue string, parent ledger.Place, first string) iter.Seq2[ChildJob, error]
 	// CountChildren returns how many children a job has, and how many of those have not ended.
 	CountChildren(ctx context.Context, queue string, parent ledger.Place) (all, open int64, err error)
@@ -175,4 +178,10 @@ type Host[QueueConfig, Delivery any] interface {
 	// Pace returns a queue's Pace. If the queue is not open, Pace first has it read its new records, until ctx ends, because they
 	// would otherwise all count as ready.
 	Pace(ctx context.Context, queue string) (Pace, error)
+}
+
+// DeadCount is the number of dead jobs whose last errors are of one kind.
+type DeadCount struct {
+	ErrorKind string // see stream.JobFilter
+	Jobs      int
 }

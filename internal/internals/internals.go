@@ -3,6 +3,7 @@ package internals
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
@@ -75,6 +76,9 @@ func ResolveOffset(
 	return hidden.Of(&s).Resolve(committed, start, end, atTime)
 }
 
+// FamiliesOf returns a snapshot as named metrics. Every snapshot has the same families in the same order, some without samples.
+func FamiliesOf(m stream.Metrics) []backend.MetricFamily { return hidden.Of(&m).Families(m) }
+
 // Locate returns the topic, the partition and the offset of a record, in the form that client.SpansOf needs.
 func Locate(r *stream.Record) (topic string, partition int32, offset int64) {
 	return r.Topic, r.Partition, r.Offset
@@ -85,7 +89,7 @@ type CatchUp = client.CatchUp[stream.Record, stream.Offsets, stream.OffsetMetada
 
 // The interfaces of package backend, with the types of package stream.
 type (
-	Backend = backend.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob, stream.DeadCount]
+	Backend = backend.Backend[stream.QueueInfo, stream.Job, stream.JobFilter, stream.JobState, stream.ChildJob]
 	Attempt = backend.Attempt[stream.Record, stream.ChildJob]
 	Host    = backend.Host[stream.QueueConfig, stream.Delivery]
 	Cluster = backend.Cluster[stream.QueueInfo]
@@ -134,4 +138,19 @@ func TxnSizeFor(c stream.Client, timeout time.Duration) *client.TxnSize {
 		return nil
 	}
 	return client.NewTxnSize(timeout)
+}
+
+// CountDead is Backend.CountDeadJobs for a queue's jobs.
+func CountDead(ctx context.Context, j *stream.Jobs, limit int) ([]backend.DeadCount, error) {
+	return hidden.Of(j).CountDead(ctx, j, limit)
+}
+
+// NotesOf is like Jobs.Notes, but finds the job by its place, so the job needs no id.
+func NotesOf(ctx context.Context, j *stream.Jobs, job stream.Job) (map[string][]byte, error) {
+	return hidden.Of(j).NotesOf(ctx, j, job)
+}
+
+// ChildrenOf yields the children of a job, sorted by name. It finds the job by its place.
+func ChildrenOf(ctx context.Context, j *stream.Jobs, job stream.Job) iter.Seq2[stream.ChildJob, error] {
+	return hidden.Of(j).ChildrenOf(ctx, j, job)
 }

@@ -158,7 +158,7 @@ func TestOlderBrokers(t *testing.T) {
 // A broker that cannot describe transactions still renews a producer's epoch, and fences an old instance.
 func TestEpochsOnAnOlderBroker(t *testing.T) {
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
-		ctx, c := t.Context(), connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, SkipVersionCheck: true})
+		ctx, c := t.Context(), connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
 		create(t, c, "t", 1)
 		cfg := stream.ProducerConfig{TransactionalID: "tx", TransactionTimeout: time.Second}
 		p := newProducer(t, c, cfg)

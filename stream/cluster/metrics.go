@@ -48,7 +48,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	m.Err = errors.Join(errs...)
 
 	known := &backend.KnownMetrics{Client: knownByClient, Queues: map[string][]string{}}
-	*hidden.Of(&m) = known
+	hidden.Of(&m).Known = known
 	for name := range m.Queues {
 		i := slices.Index(names, name)
 		known.Queues[name] = c.knownOfQueue(i >= 0 && errs[i] == nil)

@@ -63,7 +63,7 @@ const monitorTimeout = 5 * time.Second
 func (m *Monitor) Metrics() stream.Metrics {
 	metrics := stream.Metrics{At: time.Now(), Queues: map[string]stream.QueueMetrics{}}
 	known := &backend.KnownMetrics{Client: knownByAll, Queues: map[string][]string{}}
-	*hidden.Of(&metrics) = known
+	hidden.Of(&metrics).Known = known
 	if m.cluster == nil {
 		metrics.Err = fmt.Errorf("%w: a Monitor needs a client from Connect", kafka.ErrInvalidConfig)
 		return metrics

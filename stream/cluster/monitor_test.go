@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -14,7 +15,7 @@ import (
 
 // reported returns the names of the metrics that have a sample, sorted.
 func reported(m stream.Metrics) (names []string) {
-	for _, f := range m.Families() {
+	for _, f := range internals.FamiliesOf(m) {
 		if len(f.Samples) > 0 {
 			names = append(names, f.Name)
 		}

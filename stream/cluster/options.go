@@ -105,9 +105,6 @@ type Options struct {
 	// of the producer stops with ErrForgottenTxn.
 	StopAtForgottenTxn bool
 
-	// SkipVersionCheck has no effect, since Connect accepts brokers of every version.
-	SkipVersionCheck bool
-
 	// RequestTimeout limits a request with all its retries (default.api.timeout.ms); the call then returns ErrTimeout. Produced
 	// records are limited by their DeliveryTimeout instead. The client's Close also uses RequestTimeout, as a separate limit for
 	// closing the queues, the producers and the consumers. Default: 30 seconds, or as long as a single batch needs to cross a

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -203,7 +204,7 @@ func TestEachJobOfRunHasItsSeries(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.runFor(time.Hour, tenants(103)...)
 		records := map[string]float64{}
-		for _, family := range r.eng.Metrics().Families() {
+		for _, family := range internals.FamiliesOf(r.eng.Metrics()) {
 			if family.Name == "runnel_producer_records_total" {
 				for _, sample := range family.Samples {
 					records[sample.Labels[0]] = sample.Value

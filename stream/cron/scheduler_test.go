@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
@@ -534,7 +535,7 @@ func TestManyJobsOfAScheduler(t *testing.T) {
 }
 
 func countSeries(eng *stream.Engine) (n int) {
-	for _, family := range eng.Metrics().Families() {
+	for _, family := range internals.FamiliesOf(eng.Metrics()) {
 		n += len(family.Samples)
 	}
 	return n

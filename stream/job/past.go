@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -47,13 +48,13 @@ func (p *past) read(d *stream.Delivery) (err error) {
 func (p *past) takenSignal(name string) ([]byte, error) {
 	p.signalsOnce.Do(func() {
 		// A signal that is missing after an error is requested separately below.
-		for next := stream.SignalPrefix; strings.HasPrefix(next, stream.SignalPrefix); {
+		for next := kafka.SignalPrefix; strings.HasPrefix(next, kafka.SignalPrefix); {
 			more, _ := p.source.Recall(next)
 			p.signals = append(p.signals, more.Notes...)
 			next = more.Next
 		}
 	})
-	note := stream.SignalPrefix + name
+	note := kafka.SignalPrefix + name
 	if i := findNote(p.signals, note); i >= 0 {
 		return p.signals[i].Value, nil
 	}

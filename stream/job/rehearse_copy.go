@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -25,7 +26,7 @@ type jobCopy struct {
 }
 
 func (j *jobCopy) read(ctx context.Context, jobs *stream.Jobs, job stream.Job) (err error) {
-	if j.notes, err = jobs.NotesOf(ctx, job); err != nil {
+	if j.notes, err = internals.NotesOf(ctx, jobs, job); err != nil {
 		return err
 	}
 	for name := range j.notes {
@@ -38,7 +39,7 @@ func (j *jobCopy) read(ctx context.Context, jobs *stream.Jobs, job stream.Job) (
 
 func (j *jobCopy) readChildren(ctx context.Context, jobs *stream.Jobs, job stream.Job) error {
 	j.children = map[string]stream.ChildJob{}
-	for child, err := range jobs.ChildrenOf(ctx, job) {
+	for child, err := range internals.ChildrenOf(ctx, jobs, job) {
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -46,7 +47,7 @@ func (c *call) takeSignal(ctx context.Context, note *callnote.Wait, timeout time
 	signal, err := c.look(note, timeout, c.past.source.PeekSignal, c.name)
 	if err == nil && signal.Value != nil {
 		note.Outcome = callnote.Signalled
-		_, _, err = c.past.source.Saved(stream.SignalPrefix + c.name) // this marks it as read, which a replay does not
+		_, _, err = c.past.source.Saved(kafka.SignalPrefix + c.name) // this marks it as read, which a replay does not
 	}
 	if err != nil {
 		return nil, c.fail(err)

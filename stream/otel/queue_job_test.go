@@ -49,7 +49,7 @@ func TestWorkflow(t *testing.T) {
 			}
 			named := trace.SpanContextFromContext(r.Context(context.Background(), d.Headers))
 			kit.Eq(t, "the span that the job's headers name", named.SpanID(), sent.SpanID())
-			if _, isApproved, _ := d.Saved(stream.SignalPrefix + "approval"); isApproved {
+			if _, isApproved, _ := d.Saved("signal:approval"); isApproved {
 				return d.Finish(ctx, nil, ofKind("mail"))
 			}
 			kit.Check(t, d.Save(ctx, "asked", nil, ofKind("ask")))

@@ -2,7 +2,7 @@
 //
 //	prometheus.MustRegister(prom.NewCollector(eng, nil))
 //
-// The metrics are those of stream.Metrics.Families, and so the same as those of Metrics.WritePrometheus. Each scrape takes one snapshot.
+// The metrics are those of stream.Metrics.WritePrometheus. Each scrape takes one snapshot.
 // A closed engine keeps its counters, and reports runnel_metrics_incomplete. See [the guide to monitoring].
 //
 // [the guide to monitoring]: https://github.com/runnelmq/runnel/blob/main/docs/operating/monitoring.md
@@ -14,6 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -36,7 +38,7 @@ func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector 
 	if _, taken := labels["le"]; taken { // the library finds the other clashes
 		c.invalid = errors.New(`runnel: the label "le" is for the buckets of histograms`)
 	}
-	for _, f := range (stream.Metrics{}).Families() {
+	for _, f := range internals.FamiliesOf(stream.Metrics{}) {
 		names := f.Labels
 		for _, label := range []string{"forwarder", "kind", "outbox", "processor", "shard"} {
 			names = avoid(label, names, labels)
@@ -79,7 +81,7 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 		metrics <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(c.invalid), c.invalid)
 		return
 	}
-	for _, f := range c.source.Metrics().Families() {
+	for _, f := range internals.FamiliesOf(c.source.Metrics()) {
 		desc := c.descs[f.Name]
 		for _, s := range f.Samples {
 			metric, err := newMetric(desc, f.Kind, s)
@@ -91,11 +93,11 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-func newMetric(desc *prometheus.Desc, kind stream.MetricKind, s stream.MetricSample) (prometheus.Metric, error) {
+func newMetric(desc *prometheus.Desc, kind backend.MetricKind, s backend.MetricSample) (prometheus.Metric, error) {
 	switch kind {
-	case stream.MetricCounter:
+	case backend.MetricCounter:
 		return prometheus.NewConstMetric(desc, prometheus.CounterValue, s.Value, s.Labels...)
-	case stream.MetricGauge:
+	case backend.MetricGauge:
 		return prometheus.NewConstMetric(desc, prometheus.GaugeValue, s.Value, s.Labels...)
 	}
 	buckets := map[float64]uint64{}

@@ -17,6 +17,8 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/prom"
@@ -111,7 +113,7 @@ func TestCollectorAgreesWithWritePrometheus(t *testing.T) {
 		m.Forwarders = map[string]stream.ForwarderMetrics{"up": {}}
 		m.Standby = new(stream.StandbyMetrics)
 		m.SkippedRecords = map[string]int64{"billing": 3}
-		for _, f := range m.Families() {
+		for _, f := range internals.FamiliesOf(m) {
 			kit.Eq(t, f.Name+" has samples", len(f.Samples) > 0, true)
 		}
 		var text bytes.Buffer
@@ -155,9 +157,9 @@ func TestManualNamesTheMetrics(t *testing.T) {
 	page += string(kit.Must(os.ReadFile("../../docs/reference/metrics.md"))(t))
 	rules := string(kit.Must(os.ReadFile("../../docs/operating/alerts.yml"))(t))
 	exists := map[string]bool{}
-	for _, f := range (stream.Metrics{}).Families() {
+	for _, f := range internals.FamiliesOf(stream.Metrics{}) {
 		exists[f.Name] = true
-		exists[f.Name+"_bucket"] = f.Kind == stream.MetricHistogram
+		exists[f.Name+"_bucket"] = f.Kind == backend.MetricHistogram
 		kit.Eq(t, f.Name+" is in the manual", strings.Contains(page, "`"+f.Name+"`"), true)
 	}
 	for _, name := range regexp.MustCompile(`runnel_\w+`).FindAllString(page+rules, -1) {

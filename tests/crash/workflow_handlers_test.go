@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -123,7 +124,7 @@ func (b *workflowBoot) runWorkflow(ctx context.Context, d *stream.Delivery, id s
 		}
 	}
 
-	_, isSignalled, err := d.Saved(stream.SignalPrefix + "go")
+	_, isSignalled, err := d.Saved(kafka.SignalPrefix + "go")
 	if !b.succeededInHandler("signal", err) {
 		return err
 	}

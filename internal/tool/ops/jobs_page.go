@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -45,7 +46,7 @@ type DeadCount struct {
 }
 
 func countDeadJobs(ctx context.Context, b backendClient, req JobPageRequest, out Out[[]DeadCount]) error {
-	found, err := b.jobs(req.Group).CountDead(ctx, req.Limit)
+	found, err := internals.CountDead(ctx, b.jobs(req.Group), req.Limit)
 	if err != nil {
 		return err
 	}

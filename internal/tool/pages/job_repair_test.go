@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -214,7 +215,7 @@ func TestRunAgainOffersToDropSignals(t *testing.T) {
 		kit.Contains(s.t, s.confirm(question), "waits for the signal ok", "change ok signal removed")
 		s.requireCalls("quote", "pay", "quote")
 		notes := kit.Must(s.queue.Jobs().Notes(s.t.Context(), "order"))(s.t)
-		kit.Eq(s.t, "other signals", string(notes[stream.SignalPrefix+"first"])+string(notes[stream.SignalPrefix+"early"]), "truetrue")
+		kit.Eq(s.t, "other signals", string(notes[kafka.SignalPrefix+"first"])+string(notes[kafka.SignalPrefix+"early"]), "truetrue")
 	})
 }
 

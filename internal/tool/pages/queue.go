@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
@@ -268,7 +269,7 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 	if job.State == stream.JobFinished {
 		v.addEnd(&row, queue, &job)
 	}
-	row.childName = shortened(record.Header(stream.HeaderChild), previewLength)
+	row.childName = shortened(record.Header(kafka.HeaderChild), previewLength)
 	kind := record.Header(stream.HeaderKind)
 	if len(kind) > 0 {
 		row.Kind = shortened(kind, previewLength)

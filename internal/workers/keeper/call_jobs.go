@@ -86,7 +86,7 @@ func (p *pageCall) serve(ctx context.Context, in *incoming) (err error) {
 }
 
 // CountDeadJobs counts the dead jobs by their errors, from a sample if there are more than limit.
-func (c *Client) CountDeadJobs(ctx context.Context, queue string, limit int) ([]stream.DeadCount, error) {
+func (c *Client) CountDeadJobs(ctx context.Context, queue string, limit int) ([]backend.DeadCount, error) {
 	count := countDeadCall{limit: limit}
 	err := c.read(ctx, queue, &count)
 	return count.counts, err
@@ -96,7 +96,7 @@ type countDeadCall struct {
 	timed
 	limit int
 
-	counts []stream.DeadCount
+	counts []backend.DeadCount
 }
 
 func (d *countDeadCall) arguments(c *codec) {
@@ -105,7 +105,7 @@ func (d *countDeadCall) arguments(c *codec) {
 }
 
 func (d *countDeadCall) results(c *codec) {
-	list(c, &d.counts, func(c *codec, count *stream.DeadCount) {
+	list(c, &d.counts, func(c *codec, count *backend.DeadCount) {
 		c.text(&count.ErrorKind)
 		number(c, &count.Jobs)
 	})

@@ -87,7 +87,7 @@ func sampleCalls() []call {
 		&waitCall{ticket, &id, job},
 		&listCall{cursor: 1, filter: filter, page: page{[]listItem{{job: job}}, true}},
 		&pageCall{second, stream.JobDead, "from", 1, []stream.Job{job}, "next"},
-		&countDeadCall{second, 1, []stream.DeadCount{{ErrorKind: "*", Jobs: 2}}},
+		&countDeadCall{second, 1, []backend.DeadCount{{ErrorKind: "*", Jobs: 2}}},
 		&changeCall{backend.Reschedule, filter, at, 1},
 		&pauseCall{paused: true},
 		&signalCall{id: "id", name: "n", value: []byte("v")},

@@ -40,7 +40,7 @@ func TestWhatMayBeDoneAfterAnError(t *testing.T) {
 		{stream.ErrNotAssigned, false, false},
 		{stream.ErrNoSubscription, false, false},
 		{stream.ErrFenced, false, true},
-		{stream.ErrOutOfOrderSequence, false, true},
+		{kafka.ErrOutOfOrderSequence, false, true},
 		{stream.ErrRebalance, true, false},
 		{stream.ErrUnknownMember, false, false},
 		{stream.ErrDiskFull, true, false},

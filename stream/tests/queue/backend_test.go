@@ -15,6 +15,7 @@ import (
 	api "github.com/runnelmq/runnel/internal/backend" // a variable has its name
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
@@ -114,7 +115,7 @@ func checkBackend(t *testing.T, r *queueRig) {
 		"child a dead", "child b waiting",
 	})
 
-	kit.Eq(t, "notes", fmt.Sprintf("%s", kit.Must(backend.JobNotes(ctx, "q", "p", nil))(t)), "map[a:1 b:1 "+stream.SignalPrefix+"go:2]")
+	kit.Eq(t, "notes", fmt.Sprintf("%s", kit.Must(backend.JobNotes(ctx, "q", "p", nil))(t)), "map[a:1 b:1 "+kafka.SignalPrefix+"go:2]")
 	kit.Eq(t, "notes from b", only(t, backend.ListNotes(ctx, "q", parent, jobtable.HandlerNote, "b")).Name, "b")
 	kit.Eq(t, "signals", only(t, backend.ListNotes(ctx, "q", parent, jobtable.SignalNote, "")).Name, "go")
 	kit.Eq(t, "children from b", only(t, backend.ListChildren(ctx, "q", parent, "b")).Name, "b")
@@ -127,7 +128,7 @@ func checkBackend(t *testing.T, r *queueRig) {
 
 	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
 	kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
-	kit.Eq(t, "errors", kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t), []stream.DeadCount{{ErrorKind: "down", Jobs: 1}})
+	kit.Eq(t, "errors", kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t), []backend.DeadCount{{ErrorKind: "down", Jobs: 1}})
 	_, err = backend.ChangeJobs(ctx, "q", api.Cancel, stream.JobFilter{}, time.Time{})
 	kit.Is(t, err, stream.ErrInvalidConfig)
 	kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", api.RunNow, dead, time.Time{}))(t), 1)

@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -147,7 +149,7 @@ func TestLimitsOfResultsAndNotes(t *testing.T) {
 			kit.Is(r.t, d.Finish(r.ctx, large, next...), stream.ErrRecordTooLarge)
 			kit.Is(r.t, d.Save(r.ctx, "n", large, next...), stream.ErrRecordTooLarge)
 			kit.Is(r.t, d.Save(r.ctx, "", nil, next...), stream.ErrInvalidRecord)
-			kit.Is(r.t, d.Save(r.ctx, stream.SignalPrefix+"n", nil, next...), stream.ErrInvalidRecord)
+			kit.Is(r.t, d.Save(r.ctx, kafka.SignalPrefix+"n", nil, next...), stream.ErrInvalidRecord)
 		}
 		kit.Is(r.t, r.jobsOf("q").Signal(r.ctx, "a", "n", large), stream.ErrRecordTooLarge)
 
@@ -190,9 +192,9 @@ func TestNotesOutlastCrashesAndDeath(t *testing.T) {
 		r.jobs(stream.JobFilter{}, "1 in-work", "next scheduled")
 
 		job := stream.Job{Record: d.Record}
-		kit.Eq(t, "notes", len(kit.Must(r.jobsOf("q").NotesOf(r.ctx, job))(t)), 2)
+		kit.Eq(t, "notes", len(kit.Must(internals.NotesOf(r.ctx, r.jobsOf("q"), job))(t)), 2)
 		r.ok(d.Finish(r.ctx, nil))
-		kit.Eq(t, "notes", len(kit.Must(r.jobsOf("q").NotesOf(r.ctx, job))(t)), 0)
+		kit.Eq(t, "notes", len(kit.Must(internals.NotesOf(r.ctx, r.jobsOf("q"), job))(t)), 0)
 	})
 }
 
@@ -202,7 +204,7 @@ func TestSuspendedJobFreesItsSlotAndIsWokenByASignal(t *testing.T) {
 		r.enqueue("key", "other")
 		var runs []string
 		handler := func(_ context.Context, d *stream.Delivery) error {
-			answer, ok, err := d.Saved(stream.SignalPrefix + "approval")
+			answer, ok, err := d.Saved(kafka.SignalPrefix + "approval")
 			runs = append(runs, fmt.Sprintf("%s#%d %s", d.Value, d.Attempt, answer))
 			if !ok && err == nil && d.ID == "w" {
 				return stream.Suspend(time.Time{})
@@ -249,7 +251,7 @@ func (r *queueRig) children(d *stream.Delivery, want ...string) {
 	r.t.Helper()
 	synctest.Wait()
 	var got []string
-	for c, err := range r.jobsOf("q").ChildrenOf(r.ctx, stream.Job{Record: d.Record}) {
+	for c, err := range internals.ChildrenOf(r.ctx, r.jobsOf("q"), stream.Job{Record: d.Record}) {
 		kit.Check(r.t, err)
 		got = append(got, strings.TrimSpace(fmt.Sprintf("%s %v %s%s", c.Name, c.Outcome, c.Result, c.Error)))
 	}
@@ -359,7 +361,7 @@ func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
 
 		ds := r.receive(r.queue(withHistory), 0, "parent#2 child#1")
 		r.saved(ds[0], "spawned", "one")
-		r.saved(ds[0], stream.SignalPrefix+"go", "yes")
+		r.saved(ds[0], kafka.SignalPrefix+"go", "yes")
 		r.ok(ds[1].Finish(r.ctx, []byte("size")))
 		r.children(ds[0], "c accepted size")
 	})

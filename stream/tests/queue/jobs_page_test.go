@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -96,7 +98,7 @@ func (r *queueRig) checkPages(random *rand.Rand, state stream.JobState) {
 }
 
 func (r *queueRig) checkDeadCounts() {
-	counts := kit.Must(r.jobsOf("q").CountDead(r.ctx, 1000))(r.t)
+	counts := kit.Must(internals.CountDead(r.ctx, r.jobsOf("q"), 1000))(r.t)
 	total := 0
 	for _, count := range counts {
 		kit.Eq(r.t, count.ErrorKind, len(r.listJobs(stream.JobFilter{
@@ -105,7 +107,7 @@ func (r *queueRig) checkDeadCounts() {
 		total += count.Jobs
 	}
 	kit.Eq(r.t, "dead jobs", total, len(r.listJobs(stream.JobFilter{States: []stream.JobState{stream.JobDead}})))
-	isSorted := slices.IsSortedFunc(counts, func(a, b stream.DeadCount) int { return b.Jobs - a.Jobs })
+	isSorted := slices.IsSortedFunc(counts, func(a, b backend.DeadCount) int { return b.Jobs - a.Jobs })
 	kit.Eq(r.t, "most frequent first", isSorted, true)
 }
 
@@ -180,7 +182,7 @@ func TestJobPagesRefuseBadArguments(t *testing.T) {
 			_, _, err := jobs.Page(r.ctx, bad.state, bad.from, bad.limit)
 			kit.Is(r.t, err, stream.ErrInvalidConfig)
 		}
-		_, err := jobs.CountDead(r.ctx, 0)
+		_, err := internals.CountDead(r.ctx, jobs, 0)
 		kit.Is(r.t, err, stream.ErrInvalidConfig)
 		_, _, err = r.jobsOf("none").Page(r.ctx, stream.JobReady, "", 1)
 		kit.Is(r.t, err, stream.ErrUnknownGroup)
@@ -196,7 +198,9 @@ func TestDeadJobsByKind(t *testing.T) {
 			r.ok(q.Reject(r.ctx, errors.New(reasons[i]), d))
 			time.Sleep(time.Second)
 		}
-		count := func(limit int) string { return fmt.Sprint(kit.Must(r.jobsOf("q").CountDead(r.ctx, limit))(t)) }
+		count := func(limit int) string {
+			return fmt.Sprint(kit.Must(internals.CountDead(r.ctx, r.jobsOf("q"), limit))(t))
+		}
 		kit.Eq(t, "all", count(5), "[{no user * 3} {declined 2}]")
 		kit.Eq(t, "the first", count(3), "[{no user * 2} {declined 1}]")
 		r.cancel(stream.JobFilter{ErrorKind: "no user"}, 0)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
@@ -36,7 +37,7 @@ func TestCallsByIDSeeAnUnreadReplacement(t *testing.T) {
 	})
 	withUnreadReplacement(t, func(t *testing.T, r *queueRig, jobs *stream.Jobs) {
 		r.ok(jobs.Signal(r.ctx, "doc", "go", []byte("yes")))
-		r.saved(r.take(r.queue(stream.QueueConfig{}), "new#1"), stream.SignalPrefix+"go", "yes")
+		r.saved(r.take(r.queue(stream.QueueConfig{}), "new#1"), kafka.SignalPrefix+"go", "yes")
 	})
 }
 

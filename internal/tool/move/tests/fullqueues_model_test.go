@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
@@ -300,8 +301,8 @@ func (p *program) list() {
 		kit.Check(p, err)
 		p.see(describeJob(job), string(job.Value), job.Due.Truncate(time.Minute).Unix(), headerKeys(job.Headers))
 		if job.HasNotes {
-			p.see(string(job.Value), kit.Must(p.jobs.NotesOf(p.ctx, job))(p))
-			for child, err := range p.jobs.ChildrenOf(p.ctx, job) {
+			p.see(string(job.Value), kit.Must(internals.NotesOf(p.ctx, p.jobs, job))(p))
+			for child, err := range internals.ChildrenOf(p.ctx, p.jobs, job) {
 				child.Offset = 0
 				p.see(child, err)
 			}
