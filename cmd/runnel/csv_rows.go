@@ -106,7 +106,7 @@ func (row *csvRow) checkText() error {
 	case row.line == 1 && kind != "":
 		return fmt.Errorf("the input is %s, not CSV", kind)
 	case bytes.IndexByte(row.text, 0) >= 0:
-		return errors.New("the row has a zero byte, as UTF-16 without a byte order mark has; convert the file to UTF-8")
+		return errors.New("the row has a zero byte, and looks like " + otherUnicode + "; convert the file to UTF-8")
 	case !utf8.Valid(row.text):
 		return errors.New("the row is not UTF-8; name its encoding, as in --encoding windows-1252")
 	}

@@ -3,17 +3,12 @@ package main
 import (
 	"bufio"
 	"bytes"
-	"encoding/binary"
+	"cmp"
 	"fmt"
 	"io"
 	"iter"
-	"regexp"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
@@ -93,7 +88,7 @@ type inputRecord struct {
 func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[inputRecord] {
 	return func(yield func(inputRecord) bool) {
 		notes := newInputNotes(notef)
-		lines := &lineReader{r: f.decoded(r, notes), raw: f.raw, limit: f.lineLimit(), notef: notef}
+		lines := &lineReader{r: f.decoded(r), raw: f.raw, limit: f.lineLimit()}
 		next := (&lineRecords{format: f, lines: lines, notes: notes}).next
 		if f.syntax == csvSyntax {
 			next = newCSVTable(f, lines, notes).next
@@ -105,14 +100,6 @@ func (f *inputFormat) records(r io.Reader, notef func(string, ...any)) iter.Seq[
 			}
 		}
 	}
-}
-
-// decoded returns the input after --encoding has converted it.
-func (f *inputFormat) decoded(r io.Reader, notes *inputNotes) *bufio.Reader {
-	if f.encoding != nil {
-		r = transform.NewReader(&utf8Watcher{r: r, notes: notes}, unicode.BOMOverride(f.encoding.NewDecoder()))
-	}
-	return bufio.NewReaderSize(r, 64<<10)
 }
 
 // lineRecords reads a record from each line. An empty line is a record only if lines are plain values. Even then, empty lines at the
@@ -207,14 +194,12 @@ func (f *inputFormat) cutID(line []byte) (id, rest []byte, err error) {
 	return parseField(id), rest, checkKey(id, rest, f.separator)
 }
 
-// lineReader splits text into lines. Unless it is raw, it drops byte order marks and the CR of CRLF, and converts UTF-16.
+// lineReader splits text into lines. Unless it is raw, it drops byte order marks and the CR of CRLF.
 type lineReader struct {
 	r            *bufio.Reader
 	raw          bool
 	limit        lineLimit
-	notef        func(string, ...any)
 	begun, ended bool
-	utf16        binary.ByteOrder // nil: bytes
 }
 
 // next returns a line that belongs to the caller, or io.EOF.
@@ -238,52 +223,25 @@ func (l *lineReader) next() (line []byte, err error) {
 	// Files that were joined have a byte order mark in the middle.
 	line = bytes.TrimPrefix(bytes.TrimSuffix(line, []byte("\r")), []byte(byteOrderMark))
 	switch {
+	case first && bytes.Contains(line, []byte{0}):
+		return nil, encodingError("the input looks like " + cmp.Or(fileKind(line), otherUnicode))
 	case first && l.ended && bytes.Contains(line, []byte("\r")):
 		return nil, encodingError("the input has CR but no LF between its lines")
-	case first && unmarkedUTF16.Match(line):
-		return nil, encodingError("the input looks like UTF-16 without a byte order mark")
 	}
 	return line, nil
 }
 
-var unmarkedUTF16 = regexp.MustCompile(`^\x00?([\t\r -~]\x00){3}`)
-
-func (l *lineReader) detectEncoding() error {
-	// Look further only where a mark can begin: a short first line must not wait for a second.
-	if b, err := l.r.Peek(1); err != nil || (b[0] != 0 && b[0] < 0xfe) {
-		return err
-	}
-	b, err := l.r.Peek(4)
-	switch {
-	case err != nil && err != io.EOF:
-		return err
-	case string(b) == "\xff\xfe\x00\x00", string(b) == "\x00\x00\xfe\xff":
-		return encodingError("the input is UTF-32")
-	case bytes.HasPrefix(b, []byte("\xff\xfe")):
-		l.utf16 = binary.LittleEndian
-	case bytes.HasPrefix(b, []byte("\xfe\xff")):
-		l.utf16 = binary.BigEndian
-	default:
-		return nil
-	}
-	l.notef("the input begins with the byte order mark of UTF-16, and is stored as UTF-8")
-	return nil
-}
-
 // readMore appends the next part of the current line to line. It may append bytes even when it returns io.EOF.
-func (l *lineReader) readMore(line []byte) (_ []byte, err error) {
+func (l *lineReader) readMore(line []byte) ([]byte, error) {
 	if l.ended {
 		return line, io.EOF // a terminal can be read on after its end
 	}
-	if !l.begun && !l.raw {
-		err = l.detectEncoding()
+	part, err := l.r.ReadSlice('\n')
+	if err == bufio.ErrBufferFull {
+		err = nil
 	}
-	l.begun = true
-	if err == nil {
-		line, err = l.decodeMore(line)
-	}
-	l.ended = err == io.EOF
-	return line, err
+	l.begun, l.ended = true, err == io.EOF
+	return append(reserve(line, len(part)), part...), err
 }
 
 // reserve makes room for n more bytes. It doubles the capacity, since append grows a large slice by only a quarter, and would copy a
@@ -293,40 +251,4 @@ func reserve(b []byte, n int) []byte {
 		return b
 	}
 	return append(make([]byte, 0, max(len(b)+n, 2*len(b))), b...)
-}
-
-func (l *lineReader) decodeMore(line []byte) ([]byte, error) {
-	if l.utf16 == nil {
-		part, err := l.r.ReadSlice('\n')
-		if err == bufio.ErrBufferFull {
-			err = nil
-		}
-		return append(reserve(line, len(part)), part...), err
-	}
-	r, err := l.readUnit()
-	if err == nil && utf16.IsSurrogate(r) {
-		low, _ := l.readUnit()
-		if r = utf16.DecodeRune(r, low); r == utf8.RuneError {
-			err = errHalfCharacter
-		}
-	}
-	if err != nil {
-		return line, err
-	}
-	return utf8.AppendRune(reserve(line, utf8.UTFMax), r), nil
-}
-
-const errHalfCharacter = encodingError("the input has half a UTF-16 character")
-
-func (l *lineReader) readUnit() (rune, error) {
-	b, err := l.r.Peek(2)
-	if len(b) == 1 && err == io.EOF {
-		err = errHalfCharacter
-	}
-	if err != nil {
-		return 0, err
-	}
-	r := rune(l.utf16.Uint16(b))
-	_, err = l.r.Discard(2)
-	return r, err
 }

@@ -1,59 +1,42 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"io"
-	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// utf8Watcher passes on the input that --encoding converts, and sends a note at the first line that is valid UTF-8 and not just ASCII.
-// Text in a single-byte encoding hardly ever looks like that.
-type utf8Watcher struct {
-	r     io.Reader
-	notes *inputNotes
+// otherUnicode names what text with zero bytes usually is.
+const otherUnicode = "UTF-32, or UTF-16 without a byte order mark"
 
-	begun, done bool
-	lines       int    // that have ended
-	pending     []byte // the start of a character
-
-	beyondASCII, invalid bool // of the current line
+// decoded returns the input as UTF-8 if it has a byte order mark or --encoding is set. Other input keeps its bytes, as does all input
+// with --raw alone.
+func (f *inputFormat) decoded(r io.Reader) *bufio.Reader {
+	const size = 64 << 10
+	var fallback transform.Transformer = transform.Nop
+	switch {
+	case f.encoding != nil:
+		fallback = f.encoding.NewDecoder()
+	case f.raw:
+		return bufio.NewReaderSize(r, size)
+	}
+	decoder := &promptDecoder{Transformer: unicode.BOMOverride(fallback)}
+	return bufio.NewReaderSize(transform.NewReader(bufio.NewReaderSize(r, size), decoder), size)
 }
 
-func (w *utf8Watcher) Read(b []byte) (int, error) {
-	n, err := w.r.Read(b)
-	for i := 0; i < n && !w.done; i++ {
-		w.add(b[i])
-	}
-	if err == io.EOF && !w.done {
-		w.endLine()
-	}
-	return n, err
+// promptDecoder keeps a short first line from waiting for a second, as on a terminal. BOMOverride waits for three bytes, unless it is
+// told that the input has ended.
+type promptDecoder struct {
+	transform.Transformer
+	hasBegun bool
 }
 
-func (w *utf8Watcher) add(c byte) {
-	if c == '\n' {
-		w.endLine()
-		return
-	}
-	w.pending = append(w.pending, c)
-	if !utf8.FullRune(w.pending) {
-		return
-	}
-	if !w.begun { // a byte order mark, of UTF-8 or UTF-16, overrides --encoding
-		w.done = string(w.pending) == byteOrderMark || c >= 0xfe
-	}
-	w.begun = true
-	w.invalid = w.invalid || !utf8.Valid(w.pending)
-	w.beyondASCII = w.beyondASCII || len(w.pending) > 1
-	w.pending = w.pending[:0]
-}
-
-func (w *utf8Watcher) endLine() {
-	w.lines++
-	if w.beyondASCII && !w.invalid && len(w.pending) == 0 {
-		w.notes.once("line %d is valid UTF-8, which --encoding corrupts; leave the flag out for such a file", w.lines)
-		w.done = true
-	}
-	w.begun = true
-	w.beyondASCII, w.invalid = false, false
-	w.pending = w.pending[:0]
+func (d *promptDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	isShortLine := !d.hasBegun && len(src) < len(byteOrderMark) && bytes.Contains(src, []byte("\n"))
+	nDst, nSrc, err = d.Transformer.Transform(dst, src, atEOF || isShortLine)
+	d.hasBegun = d.hasBegun || nSrc > 0
+	return nDst, nSrc, err
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -46,10 +47,11 @@ var inputCases = []struct {
 	{valueInput, "a\rb\n \xe9\x00 \nc", `["a\rb" " \xe9\x00 " "c"]`, ""},
 	{valueInput, `"a\n"` + "\n$'a\n$'a'b'", `["\"a\\n\"" "$'a" "$'a'b'"]`, ""},
 	{valueInput, "\xff\xfea\x00\r\x00\n\x00\x3d\xd8\x0a\xde", `["a" "😊"]`, ""},
-	{valueInput, "\xfe\xff\x00\xe9\x00\n\x00", `["é"]`, "2: the input has half"},
-	{valueInput, "\xff\xfe\x3d\xd8a\x00", `[]`, "1: the input has half"},
-	{valueInput, "\xff\xfe\x00\x00a\x00\x00\x00", `[]`, "1: the input is UTF-32"},
-	{valueInput, "a\x00b\x00c\x00\n\x00", `[]`, "1: the input looks like UTF-16"},
+	{valueInput, "\xfe\xff\x00\xe9\x00\n\x00", `["é" "�"]`, ""},
+	{valueInput, "PK\x03\x04\x14\x00", `[]`, "1: the input looks like a zip archive"},
+	{valueInput, "\x00\x00\xfe\xff\x00\x00\x00a", `[]`, "1: the input looks like UTF-32"},
+	{valueInput, "\xff\xfe\x00\x00a\x00\x00\x00", `[]`, "1: the input looks like UTF-32"},
+	{valueInput, "a\x00b\x00c\x00\n\x00", `[]`, "1: the input looks like UTF-32, or UTF-16 without"},
 	{valueInput, "a\rb\r", `[]`, "1: the input has CR"},
 	{rawInput, "\xff\xfe\r\n\\N\n$''\n\n", `["\xff\xfe\r" "\\N" "$''" ""]`, ""},
 	{keyInput, "k\ta\tb\n  \nk v\n", `["a\tb"]`, "3: no key separator"},
@@ -109,6 +111,19 @@ func TestInput(t *testing.T) {
 	}
 }
 
+// A typed line is stored at once, even if it is shorter than a byte order mark.
+func TestShortFirstLineDoesNotWait(t *testing.T) {
+	for _, f := range []inputFormat{valueInput, {encoding: charmap.Windows1252}} {
+		f.maxRecordBytes = maxLineBytes
+		second := strings.NewReader("b\n")
+		next, stop := iter.Pull(f.records(io.MultiReader(strings.NewReader("a\n"), second), t.Logf))
+		record, _ := next()
+		stop()
+		kit.Eq(t, "the value", string(record.Value), "a")
+		kit.Eq(t, "unread bytes of the second line", second.Len(), 2)
+	}
+}
+
 // notesOf returns the notes about an input, one on each line.
 func notesOf(f inputFormat, text string) (notes string) {
 	f.maxRecordBytes = broker.DefaultMaxMessageBytes
@@ -122,7 +137,6 @@ func notesOf(f inputFormat, text string) (notes string) {
 func TestInputNotes(t *testing.T) {
 	colonInput := inputFormat{lineFormat: lineFormat{key: true, separator: ":"}}
 	keyed := inputFormat{syntax: csvSyntax, csv: csvOptions{keyColumn: "a"}}
-	western := inputFormat{encoding: charmap.Windows1252}
 	for _, c := range []struct {
 		format     inputFormat
 		text, note string
@@ -149,10 +163,6 @@ func TestInputNotes(t *testing.T) {
 		{keyed, "a,b,c\n1,y,z\nSource: CRM,,", ""},
 		{keyed, "a,b,c\n1,\"y\ny\",z\nx,,\n2,y,z\n\n3,y,z\n\n4,,", ""},
 		{keyInput, "\"5 disk\tsays \"hi\"", `line 1: the key "\"5 disk" ends within quotes`},
-		{western, "a\nKöln\nMünchen\n", "line 2 is valid UTF-8"},
-		{western, "”", "line 1 is valid UTF-8"},
-		{western, "K\xf6ln \xc3\xa9\n\xc3\xa9\xe9\nplain\n\xc3\xa9\xe9", ""},
-		{western, "\ufeffKöln\nKöln", ""},
 	} {
 		got := notesOf(c.format, c.text)
 		if !strings.HasPrefix(got, c.note) || strings.Count(got, "\n") != min(1, len(c.note)) {

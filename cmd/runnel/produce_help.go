@@ -14,9 +14,9 @@ Lines (the default):
   Each line is a value, or with --parse-key a key, a tab and a value. Text is taken literally, with two exceptions:
   \N is null, and $'two\nlines\xff' is quoted as in a shell. A separator inside double quotes needs --format csv.
   A byte order mark, a CR before the LF and empty last lines are dropped. Other empty lines are empty values, and are
-  skipped with keys or JSON. UTF-16 with a byte order mark is stored as UTF-8. UTF-32, UTF-16 without the mark, and
-  lines that end in CR only are errors. Other bytes that are not UTF-8 are kept, unless --encoding converts them.
-  --raw turns all this off.
+  skipped with keys or JSON. UTF-16 with a byte order mark is stored as UTF-8, with U+FFFD for half a character.
+  A zero byte in the first line, as in UTF-32 and in UTF-16 without the mark, is an error. So are lines that end in
+  CR only. Other bytes that are not UTF-8 are kept, unless --encoding converts them. --raw turns all this off.
 
 JSON (--json, or --format json):
   Each line is an object, as 'runnel consume --json' and 'runnel queues jobs --json' print it:

@@ -64,7 +64,7 @@ type keyedRow struct {
 // convert writes a line for each row of r. The line has the number that its row has in r, so that the errors of the import name that.
 func (o *rowOptions) convert(w io.Writer, r io.Reader, table string, notef func(string, ...any)) error {
 	notes := newInputNotes(notef)
-	lines := &lineReader{r: o.format.decoded(r, notes), limit: lineLimit{bytes: maxLineBytes}, notef: notef}
+	lines := &lineReader{r: o.format.decoded(r), limit: lineLimit{bytes: maxLineBytes}}
 	start, err := lines.r.Peek(lines.r.Size())
 	switch {
 	case err != nil && err != io.EOF:

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
@@ -90,7 +89,7 @@ func (e *eraser) addFile(name string) error {
 
 // readKeys reads a key from each line that is not empty.
 func readKeys(r io.Reader) (keys [][]byte, _ error) {
-	lines := &lineReader{r: bufio.NewReader(r), limit: lineLimit{bytes: maxLineBytes}, notef: func(string, ...any) {}}
+	lines := &lineReader{r: new(inputFormat).decoded(r), limit: lineLimit{bytes: maxLineBytes}}
 	for number := 1; ; number++ {
 		line, err := lines.next()
 		var notText encodingError
