@@ -180,7 +180,7 @@ step_fleet() { long tests/fleet TestKillsAndFreezes 1:0.1 -fleet; }
 step_leaders() { long tests/fleet TestKillsOfLeadersAndCoordinators 1:0.2 -fleet; }
 step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fleet.history "$(size 8640000 200000)"; }
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
-step_upgrade() { long tests/upgrade TestBesideTheRelease 1 -upgrade; }
+step_upgrade() { long tests/upgrade TestDeployFromTheRelease 1 -upgrade; }
 
 step_largejobs() { RUNNEL_TEST_FORM=short verbose ./stream/{job,cron} -long="$(size true false)"; }
 step_streams() { long tests/streams . 1:0.1 -streams; }

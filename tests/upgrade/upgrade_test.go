@@ -4,45 +4,170 @@ package upgrade
 
 import (
 	"flag"
+	"fmt"
+	"net"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 )
 
 var (
-	isWanted     = flag.Bool("upgrade", false, "run TestBesideTheRelease, which needs git, and for Kafka also Java and Maven")
-	keepsLog     = flag.Bool("upgrade.log", false, "keep the output of the processes even if the test passes")
+	isWanted     = flag.Bool("upgrade", false, "run TestDeployFromTheRelease, which needs git, and for Kafka also Java and Maven")
+	showsLogs    = flag.Bool("upgrade.log", false, "show the logs of the processes even if the test passes")
 	kafkaVersion = flag.String("kafka.version", "", "the version of Kafka")
 )
 
-var scenarios = []struct {
-	name string
-	run  func(*site)
-}{
-	{"workflows", workflowsCrossVersions},
-	{"state", releaseReadsNewState},
-	{"announcement", releaseReadsAnnouncement},
-	{"features", newFeaturesMeetReleasedKeeper},
-	{"tools", toolsMeetReleasedKeeper},
-	{"lookup", func(s *site) { savedValueCrossesVersions(s, "lookup") }},
-	{"relay", func(s *site) { savedValueCrossesVersions(s, "relay") }},
+// What the processes log, or say in errors.
+const (
+	isKeeper = "this instance runs the queue"
+	isTooNew = "upgrade the server, or on Kafka an instance that runs jobs"
+	isTooOld = "of Runnel's protocol, and the caller version 1; upgrade the caller"
+)
+
+// site is one queue, on a server or on Kafka.
+type site struct {
+	*testing.T
+	released, checkout string // programs
+	address            string
 }
 
-func TestBesideTheRelease(t *testing.T) {
+func TestDeployFromTheRelease(t *testing.T) {
 	if !*isWanted {
 		t.Skip("it needs -upgrade")
 	}
-	programs := build(t)
-	runScenarios := func(t *testing.T, kafka []string) {
-		for _, scenario := range scenarios {
-			t.Run(scenario.name, func(t *testing.T) { scenario.run(newSite(t, programs, kafka)) })
-		}
+	released, checkout := build(t)
+	for name, scenario := range map[string]func(*site){"runnel": onServer, "kafka": onKafka} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			scenario(&site{T: t, released: released, checkout: checkout})
+		})
 	}
-	t.Run("runnel", func(t *testing.T) { runScenarios(t, nil) })
-	t.Run("kafka", func(t *testing.T) {
-		kafka := kit.Must(realkafka.Start(t.Context(), realkafka.Options{Version: *kafkaVersion}))(t)
-		t.Cleanup(func() { kit.Check(t, kafka.Close()) })
-		runScenarios(t, kafka.Addrs)
+}
+
+// instance starts a process that connects, and then runs the verbs.
+func (s *site) instance(program, role string, verbs ...string) *process {
+	s.Helper()
+	p := start(s.T, program, role)
+	p.do("connect", s.address)
+	for _, verb := range verbs {
+		p.do(verb, "")
+	}
+	return p
+}
+
+// onServer upgrades one worker before the server, and leaves others for after it.
+func onServer(s *site) {
+	listener := kit.Must(net.Listen("tcp", "127.0.0.1:0"))(s)
+	defer listener.Close()
+	socket := kit.Must(listener.(*net.TCPListener).File())(s) // it outlives each server, so that nothing else takes the port
+	defer socket.Close()
+	s.address = listener.Addr().String()
+	dir := s.TempDir()
+	server := start(s.T, s.released, "server", socket)
+	server.do("serve", dir)
+
+	s.deploy(func(worker *process) {
+		worker.do("run", "")
+		kit.Check(s, server.stop())
+		server = start(s.T, s.checkout, "server", socket)
+		server.do("serve", dir)
 	})
+	server.awaitLog(isTooOld)
+}
+
+// onKafka deploys while a released instance leads the group, and then rolls back twice.
+func onKafka(s *site) {
+	kafka := kit.Must(realkafka.Start(s.Context(), realkafka.Options{Version: *kafkaVersion}))(s)
+	s.Cleanup(func() { kit.Check(s, kafka.Close()) })
+	s.address = kafka.Addrs[0]
+
+	old, worker := s.deploy(func(worker *process) {
+		worker.wantLogged(isKeeper, 0)
+		worker.do("run", "")
+		worker.awaitLog(isKeeper)
+	})
+
+	waiting := old.begin("result", "held")
+	enqueuer := s.instance(s.checkout, "enqueuer", "open")
+	kit.Check(s, worker.stop())
+	s.wantWork(old, "after the rollback")
+	kit.Check(s, waiting())
+	enqueuer.wantLogged(isKeeper, 0)
+
+	kit.Check(s, old.stop())
+	enqueuer.do("enqueue", "without workers")
+	restarted := s.instance(s.released, "worker beside an enqueuer", "open", "run")
+	restarted.do("result", "without workers")
+	restarted.do("check that no job is left", "")
+}
+
+// deploy starts a worker of the checkout beside released ones, of which one is inside a job. upgrade has to make the new worker
+// run, with a keeper of its version. The released worker that deploy returns is still running.
+func (s *site) deploy(upgrade func(worker *process)) (old, worker *process) {
+	old = s.instance(s.released, "worker", "open", "run")
+	old.do("enqueue", "held")
+	old.awaitLog("second step of held.")
+	leaving := s.instance(s.released, "worker that leaves", "open")
+
+	worker = s.instance(s.checkout, "worker", "open")
+	worker.do("release", "")
+	s.wantRefusals(worker, isTooNew, "early")
+	s.wantWork(old, "before the deploy")
+	worker.wantLogged(isTooNew, 1)
+
+	leaving.do("run", "")
+	upgrade(worker)
+	s.wantWork(worker, "after the deploy")
+	old.do("release", "")
+	stopped := make(chan string)
+	go func() {
+		began := time.Now()
+		err := leaving.stop()
+		stopped <- fmt.Sprintf("the %s has stopped after %v: %v", leaving.name, time.Since(began).Round(time.Second), err)
+	}()
+	opened := s.instance(s.released, "late worker").begin("open", "")
+	s.wantRefusals(old, isTooOld, "late")
+	s.wantRefusal("Open", opened(), isTooOld)
+	s.Log(<-stopped)
+
+	worker.do("result", "held")
+	worker.awaitLog("second step of late.")
+	kit.Await(s, hangTime, "the end of all jobs", func() bool { return worker.begin("check that no job is left", "")() == nil })
+	worker.wantLogged("first step of held.", 0)
+	worker.wantLogged("second step of held.", 1)
+	old.wantLogged("Run has returned", 0)
+	old.wantLogged("cannot work on the queue", 1)
+	return old, worker
+}
+
+// wantWork checks that a job runs in the process that has enqueued it.
+func (s *site) wantWork(p *process, id string) {
+	s.Helper()
+	p.do("enqueue", id)
+	p.do("result", id)
+	p.wantLogged("second step of "+id+".", 1)
+}
+
+// wantRefusals checks the calls of a process whose keeper has another version. One of them enqueues a job with these arguments.
+func (s *site) wantRefusals(p *process, text, args string) {
+	s.Helper()
+	calls := map[string]func() error{}
+	for _, verb := range []string{"enqueue", "get", "cancel", "signal"} {
+		calls[verb] = p.begin(verb, "refused")
+	}
+	p.do("enqueue without an id", args)
+	for verb, wait := range calls {
+		s.wantRefusal(verb+" in the "+p.name, wait(), text)
+	}
+}
+
+func (s *site) wantRefusal(what string, err error, text string) {
+	s.Helper()
+	s.Logf("%s: %v", what, err)
+	if got := fmt.Sprint(err); !strings.HasPrefix(got, "[timed out") || !strings.Contains(got, text) {
+		s.Errorf("%s gives %v, want a timeout with %q", what, err, text)
+	}
 }

@@ -1,10 +1,11 @@
-// Command service is a job service that a test drives through net/rpc. It stops cleanly at the end of its standard input.
-// With the build tag released, it uses only what release 4 has.
+// Command service is a server or a job service that a test drives through net/rpc. It stops at the end of its standard input. It
+// logs to standard error, also each call of a step.
 package main
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log"
 	"log/slog"
@@ -17,27 +18,27 @@ import (
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/wire"
-	"github.com/runnelmq/runnel/tests/upgrade"
 )
 
-type none = struct{}
+const (
+	name = "flows"
+	// Both are a third of their defaults, so that the test is short.
+	requestTimeout = 10 * time.Second
+	lease          = 10 * time.Second
+)
 
-// Service has the calls of the test.
+// flow has only one attempt, so it dies of any failure that is counted.
+var flow = job.Kind[string]{Name: "flow", MaxAttempts: 1}
+
+// Service has the state of the process.
 type Service struct {
-	ctx    context.Context
-	config upgrade.Config
-
-	engine *stream.Engine // only in a server
-	client stream.Client  // in the others
-	jobs   *stream.Jobs
-	queue  *job.Queue // only in an instance
-
-	stopRun func() error // nil while it has no workers
-	txn     stream.Txn   // see ReplaceUnread
+	client   stream.Client
+	queue    *job.Queue
+	released chan struct{} // lets the second step of the job "held" return
 }
 
 func main() {
-	s := &Service{ctx: context.Background()}
+	s := &Service{released: make(chan struct{})}
 	if err := rpc.Register(s); err != nil {
 		log.Fatal(err)
 	}
@@ -45,92 +46,90 @@ func main() {
 		io.Reader
 		io.WriteCloser
 	}{os.Stdin, os.Stdout})
-	if err := s.close(); err != nil {
+	if err := s.client.Close(); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// Start is the first call.
-func (s *Service) Start(config upgrade.Config, _ *none) (err error) {
-	s.config = config
-	if config.Role == upgrade.Server {
-		return s.serve()
-	}
-	options := &cluster.Options{FullQueues: true, CacheDir: config.Dir, ReplicationFactor: 1, Logger: slog.Default()}
-	if s.client, err = cluster.Connect(s.ctx, config.Addresses, options); err != nil {
-		return err
-	}
-	s.jobs = stream.JobsOf(s.client, config.Queue)
-	if config.Role == upgrade.Caller {
+// Do runs a verb with its argument. The text of an error begins with the kinds that it matches.
+func (s *Service) Do(call [2]string, _ *struct{}) error {
+	err := s.do(context.Background(), call[0], call[1])
+	if err == nil {
 		return nil
 	}
+	var kinds []error
+	for _, kind := range []error{stream.ErrTimeout, stream.ErrOutcomeUnknown, stream.ErrUnsupported} {
+		if errors.Is(err, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	return fmt.Errorf("%v %w", kinds, err)
+}
 
-	s.queue, err = job.Open(s.ctx, s.client, job.Config{
-		Name: config.Queue, Workers: 8, Topic: stream.TopicConfig{Partitions: 2},
-		Queue: stream.QueueConfig{
-			PerKey: 1, MaxAttempts: upgrade.QueueAttempts, DedupWindow: time.Hour,
-			Backoff: func(int) time.Duration { return shortPause },
-		},
-	})
-	if err == nil {
-		s.handleKinds()
+func (s *Service) do(ctx context.Context, verb, arg string) (err error) {
+	jobs := func() *stream.Jobs { return stream.JobsOf(s.client, name) }
+	switch verb {
+	case "serve":
+		err = s.serve(arg)
+	case "connect":
+		options := &cluster.Options{FullQueues: true, ReplicationFactor: 1, RequestTimeout: requestTimeout, Logger: slog.Default()}
+		s.client, err = cluster.Connect(ctx, []string{arg}, options)
+	case "open":
+		s.queue, err = job.Open(ctx, s.client, job.Config{Name: name, Workers: 4, Queue: stream.QueueConfig{Lease: lease}})
+	case "run":
+		flow.Handle(s.queue, s.handle)
+		go func() { log.Print("Run has returned: ", s.queue.Run(ctx)) }()
+	case "release":
+		close(s.released)
+	case "enqueue":
+		_, err = flow.Enqueue(ctx, s.queue, arg, stream.JobID(arg))
+	case "enqueue without an id":
+		_, err = flow.Enqueue(ctx, s.queue, arg)
+	case "result":
+		_, err = job.ResultOf[any](ctx, s.queue, arg)
+	case "signal":
+		err = job.Signal(ctx, s.queue, arg, "go", true)
+	case "get":
+		_, err = jobs().Get(ctx, arg)
+	case "cancel":
+		_, err = jobs().Cancel(ctx, stream.JobFilter{ID: arg})
+	case "check that no job is left":
+		for left, err := range jobs().List(ctx, stream.JobFilter{}) {
+			return errors.Join(err, fmt.Errorf("%s is %v: %s", left.Value, left.State, left.LastError))
+		}
+	default:
+		log.Fatal("unknown verb ", verb)
 	}
 	return err
 }
 
-func (s *Service) serve() error {
+// serve listens on the file descriptor 3.
+func (s *Service) serve(dir string) error {
 	listener, err := net.FileListener(os.NewFile(3, "listener"))
 	if err != nil {
 		return err
 	}
-	if s.engine, err = stream.Open(s.config.Dir, &stream.Options{Logger: slog.Default()}); err != nil {
+	engine, err := stream.Open(dir, &stream.Options{Logger: slog.Default()})
+	if err != nil {
 		return err
 	}
-	_, err = wire.Serve(s.engine, listener, nil)
+	s.client = engine
+	_, err = wire.Serve(engine, listener, nil)
 	return err
 }
 
-// Work starts or stops the workers.
-func (s *Service) Work(isWanted bool, _ *none) error {
-	switch stop := s.stopRun; {
-	case isWanted && stop == nil:
-		s.startRun()
-	case !isWanted && stop != nil:
-		s.stopRun = nil
-		return stop()
-	}
-	return nil
-}
-
-func (s *Service) startRun() {
-	ctx, cancel := context.WithCancel(s.ctx)
-	ended := make(chan error, 1)
-	go func() {
-		err := s.queue.Run(ctx)
-		if ctx.Err() == nil {
-			log.Fatal("the queue has stopped: ", err)
-		}
-		ended <- err
-	}()
-	s.stopRun = func() error {
-		cancel()
-		if err := <-ended; !errors.Is(err, context.Canceled) || errors.Is(err, stream.ErrOutcomeUnknown) {
+func (s *Service) handle(ctx context.Context, j *job.Job[string]) error {
+	for _, step := range []string{"first", "second"} {
+		_, err := job.Try(ctx, step, job.Retry{MaxAttempts: 2}, func(context.Context) (bool, error) {
+			log.Printf("%s step of %s.", step, j.Args)
+			if j.Args == "held" && step == "second" {
+				<-s.released
+			}
+			return true, nil
+		})
+		if err != nil {
 			return err
 		}
-		return nil
 	}
-}
-
-func (s *Service) close() error {
-	if s.engine != nil {
-		return s.engine.Close()
-	}
-	err := s.Work(false, nil)
-	if s.txn != nil {
-		err = errors.Join(err, s.txn.Abort(s.ctx))
-	}
-	if s.client != nil {
-		err = errors.Join(err, s.client.Close())
-	}
-	return err
+	return nil
 }
