@@ -190,8 +190,6 @@
 //     an expiry. To release them, run a queue named "audit" for a few minutes and delete it, or grant Describe on the prefix.
 //   - If "audit" reads only other topics, the old records stay until the keeper has seen "audit" running once, or its group is gone. The
 //     keeper checks each minute.
-//   - If "audit" runs release 4 or 5, which do not publish their topics to this keeper, the old records stay until "audit" runs a later
-//     version, or its group is gone.
 //   - If "audit" has no group, and was never seen reading "orders", the old records are deleted, even if "audit" needs them. It may have
 //     been down for a week, or have been moved to the cluster and not run yet.
 //
