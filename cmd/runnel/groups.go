@@ -255,25 +255,12 @@ func (a *app) resetOffsets(dir string, req ops.ResetRequest, execute bool) error
 	if execute {
 		op = ops.ResetOffsets
 	}
-	err := run(a, dir, op, req, a.resetPrinter(req))
+	table := a.out.table("GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET")
+	err := run(a, dir, op, req, func(r ops.OffsetReset) error { return table.row(r, r.Group, r.Topic, r.Partition, r.Old, r.New) })
 	if err == nil && !execute {
 		a.out.Notef("nothing was changed; add --execute")
 	}
 	return err
-}
-
-// resetPrinter returns the function that prints each move of a reset.
-func (a *app) resetPrinter(req ops.ResetRequest) func(ops.OffsetReset) error {
-	table := a.out.table("GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET")
-	noted := false
-	return func(r ops.OffsetReset) error {
-		if req.Shift != nil && r.Records == nil && !noted {
-			noted = true
-			a.out.Notef("the records were not counted: a program with an older Runnel shifts by offsets, " +
-				"of which transaction markers and gaps take some; check with 'consume --from-group'")
-		}
-		return table.row(r, r.Group, r.Topic, r.Partition, r.Old, r.New)
-	}
 }
 
 // addPartitions parses "topic" or "topic:0,1".

@@ -1,14 +1,11 @@
 package main
 
 import (
-	"encoding/json"
-	"io"
 	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -116,27 +113,6 @@ func TestGroupsResetUnusedPartitions(t *testing.T) {
 		if !strings.Contains(notes, c.want) || c.rows >= 0 && rows != c.rows || failed != strings.HasPrefix(c.want, "error") {
 			t.Errorf("%s: status %d, %d rows, %q; want %d rows, %q", c.command, status, rows, notes, c.rows, c.want)
 		}
-	}
-}
-
-// A program of release 2 shifts by offsets, and its replies have no count of records. That is noted once.
-func TestGroupsShiftInOlderProgram(t *testing.T) {
-	for _, c := range []struct {
-		shift *int64
-		reply string
-		notes int
-	}{
-		{new(int64(1)), `{"group":"g","topic":"t","partition":0,"old_offset":1,"new_offset":2,"executed":true}`, 1},
-		{new(int64(1)), `{"group":"g","topic":"t","new_offset":2,"records":0}`, 0},
-		{nil, `{"group":"g","topic":"t","new_offset":2}`, 0},
-	} {
-		var move ops.OffsetReset
-		kit.Check(t, json.Unmarshal([]byte(c.reply), &move))
-		var notes strings.Builder
-		printMove := newApp(t.Context(), nil, io.Discard, &notes).resetPrinter(ops.ResetRequest{Shift: c.shift})
-		kit.Check(t, printMove(move))
-		kit.Check(t, printMove(move))
-		kit.Eq(t, c.reply, strings.Count(notes.String(), "shifts by offsets"), c.notes)
 	}
 }
 

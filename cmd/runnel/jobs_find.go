@@ -3,9 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
-	"github.com/runnelmq/runnel/stream"
 	"time"
+
+	"github.com/runnelmq/runnel/stream"
 
 	"github.com/spf13/cobra"
 
@@ -50,7 +50,7 @@ func noteRows(ctx context.Context, a *app, t *ops.Target, req ops.FindRequest) {
 		a.out.Notef("job %s is still row %d of outbox %s: %s", id, r.Row, r.Outbox, cmp.Or(r.Failure, "it waits to be sent"))
 		return nil
 	})
-	if err != nil && req.Text != "" && !errors.Is(err, stream.ErrUnsupported) {
+	if err != nil && req.Text != "" {
 		a.out.Notef("%v", err)
 	}
 }

@@ -183,7 +183,7 @@ func (a *app) measure(c *cobra.Command, dir string, op ops.Op[ops.PerfRequest, o
 		if c.Flags().Changed("partitions") {
 			a.noteOtherPartitions(t, req)
 		}
-		return op.Run(a.ctx, t, req, func(r ops.PerfResult) error { return a.printMeasurement(r, req, verb) })
+		return op.Run(a.ctx, t, req, func(r ops.PerfResult) error { return a.printMeasurement(r, verb) })
 	})
 }
 
@@ -198,7 +198,7 @@ func (a *app) noteOtherPartitions(t *ops.Target, req ops.PerfRequest) {
 	})
 }
 
-func (a *app) printMeasurement(r ops.PerfResult, req ops.PerfRequest, verb string) error {
+func (a *app) printMeasurement(r ops.PerfResult, verb string) error {
 	text := fmt.Sprintf("%s %s %s in %.3f s: %s records/s, %s/s", humanize.Comma(r.Records),
 		english.PluralWord(int(min(r.Records, 2)), "record", ""), verb, r.Seconds,
 		humanize.Comma(int64(r.RecordsPerSecond+0.5)), formatSize(int64(r.BytesPerSecond)))
@@ -212,8 +212,6 @@ func (a *app) printMeasurement(r ops.PerfResult, req ops.PerfRequest, verb strin
 	}
 	if r.FromDue != nil {
 		text += "; delay from when due " + formatLatency(r.FromDue)
-	} else if r.Total && req.Throughput > 0 {
-		a.out.Notef("the running program is of an older release, which does not measure the delay from when records were due")
 	}
 	return a.out.result(r, "%s", text)
 }

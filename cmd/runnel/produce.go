@@ -185,7 +185,7 @@ func canSeek(input io.Reader) bool {
 	return err == nil
 }
 
-// syncsRemotely reports whether each request would wait for an upload. A program of an earlier release does not tell.
+// syncsRemotely reports whether each request would wait for an upload.
 func (p *consoleProducer) syncsRemotely(t *ops.Target) (syncs bool) {
 	if t.IsCluster() {
 		return false
@@ -285,7 +285,6 @@ func (p *consoleProducer) send(t *ops.Target) error {
 		return nil
 	}
 	p.req.HasJobs = slices.ContainsFunc(p.req.Records, isJob)
-	p.req.Replaces = p.job.replaces
 	var done *ops.Produced
 	err := ops.Produce.Run(context.WithoutCancel(p.a.ctx), t, p.req, func(d ops.Produced) error {
 		done = &d

@@ -68,12 +68,12 @@ func (s lineSet) String() string {
 	return strings.Join(parts, ",")
 }
 
-// withWayOn adds to the error of a request how to produce the rest of the input. It adds nothing if the input must be corrected, if no line
-// has been stored, or if a program of release 7 has not said which.
+// withWayOn adds to the error of a request how to produce the rest of the input. It adds nothing if the input must be corrected, or if no
+// line has been stored.
 func (p *consoleProducer) withWayOn(err error, done ops.Produced) error {
 	mayPass := stream.IsRetriable(err) || errors.Is(err, stream.ErrOutcomeUnknown) || len(done.Later) > 0
 	hasStored := p.produced > 0 || len(p.skipped) > 0
-	if !mayPass || !hasStored || done.Records != done.Prefix+len(done.Later) {
+	if !mayPass || !hasStored {
 		return err
 	}
 	stored := slices.Clone(p.skipped)

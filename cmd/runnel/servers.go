@@ -75,13 +75,7 @@ func (a *app) connectToServers() (stream.Client, error) {
 	}
 	a.servers.options.Logger = slog.New(slog.DiscardHandler) // the command may become a keeper, and reports in its own words
 	a.servers.options.FullQueues = true
-	client, err := a.servers.connect(a.ctx)
-	if errors.Is(err, stream.ErrUnsupported) {
-		a.out.Notef("the server is an older Runnel, which shows its queues only as share groups")
-		a.servers.options.FullQueues = false
-		client, err = a.servers.connect(a.ctx)
-	}
-	return client, err
+	return a.servers.connect(a.ctx)
 }
 
 // withServers connects to --servers, and calls fn with a target for that client.

@@ -141,12 +141,16 @@ func (e *eraser) run(dir string) error {
 			return fmt.Errorf("--key-file %s: %w", name, err)
 		}
 	}
-	access := ops.EraseKeys.Access
+	op := ops.EraseKeys
 	if e.dryRun {
-		access = ops.PlanEraseKeys.Access
+		op = ops.PlanEraseKeys
 	}
-	return e.a.withTarget(dir, access, func(t *ops.Target) error {
-		result, err := ops.Erase(e.a.ctx, t, e.req, e.dryRun)
+	return e.a.withTarget(dir, op.Access, func(t *ops.Target) error {
+		var result ops.KeysErased
+		err := op.Run(e.a.ctx, t, e.req, func(r ops.KeysErased) error {
+			result = r
+			return nil
+		})
 		e.noteKeys(result)
 		if err != nil {
 			return err

@@ -101,8 +101,7 @@ type MoveInfo struct {
 //   - If the cluster refuses old or future timestamps, the error names the settings to raise.
 //   - If a job's record gets another offset, Move stores the original offset in the header runnel.origin. If an earlier call has
 //     left that header out, because it skipped the queues, knew of no queue or ran an earlier release, the partition is copied
-//     again. That can make the switch long, so call Move once before the switch. A running program of release 2 cannot say which
-//     topics have queues.
+//     again. That can make the switch long, so call Move once before the switch.
 //   - A partition is also copied again if a switch has failed, and the cluster's retention has since removed records of a full
 //     queue.
 //   - If the program builds a Delivery from a consumer's record, that Delivery does not keep its Token and its key for Once. A new

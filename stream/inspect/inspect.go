@@ -28,7 +28,7 @@ import (
 // names it, so the command must see the same temporary directory. A socket left by a killed process is replaced.
 //
 // It serves 16 commands at once. A command that reads no output for a minute is disconnected, except for the long listings that are read
-// in pagers. The command may be of another version; operations and options that are unknown are refused.
+// in pagers. It refuses a command that speaks another version of the protocol; install the command from the program's Runnel version.
 //
 // Errors: stream.ErrUnsupported for a read-only or in-memory engine, and on Windows; stream.ErrInvalidConfig if the
 // engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.

@@ -122,10 +122,6 @@ type run struct {
 	// chunkSize learns how large the chunks may be while all workers share the link. It outlasts an attempt.
 	chunkSize gauge.Gauge
 
-	// findQueueTopics asks only once in a run, and keeps the answer here.
-	hasAsked    bool
-	askedQueues []QueueTopics
-
 	mu          sync.Mutex // guards the rest while workers run
 	info        Info
 	noted       map[string]bool
@@ -243,7 +239,7 @@ func (r *run) catchUp(ctx context.Context, snapshot Snapshot) error {
 		if r.options.FullQueues {
 			r.announceFullQueues(ctx, snapshot, topics)
 		}
-		r.markQueueTopics(topics, r.findQueueTopics(ctx, snapshot, topics))
+		r.markQueueTopics(topics, snapshot.QueueTopics)
 		began := time.Now()
 		if err := r.copyAll(ctx, partsOf(topics)); err != nil {
 			return err

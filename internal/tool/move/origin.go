@@ -1,7 +1,6 @@
 package move
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -19,32 +18,6 @@ func (r *run) markQueueTopics(topics []*topic, queues []QueueTopics) {
 		hasQueue := slices.ContainsFunc(queues, func(q QueueTopics) bool { return slices.Contains(q.Topics, t.Name) })
 		t.needsOrigins = hasQueue && !r.options.SkipQueues
 	}
-}
-
-// findQueueTopics returns the topics of the source's queues. If the snapshot does not list them, it asks the program about each topic.
-// That makes the program look at all jobs, so a run asks only once. The switch catches any queue that is missed, since its source is
-// Local.
-func (r *run) findQueueTopics(ctx context.Context, snapshot Snapshot, topics []*topic) []QueueTopics {
-	if len(snapshot.QueueTopics) > 0 || snapshot.Queues == 0 || r.options.SkipQueues {
-		return snapshot.QueueTopics
-	}
-	if r.hasAsked {
-		return r.askedQueues
-	}
-	r.hasAsked = true
-	for _, t := range topics {
-		queues, err := r.source.Queues(ctx, []string{t.Name})
-		if err != nil {
-			if ctx.Err() == nil {
-				r.notef("the program does not say which topics have queues, so the switch may have to copy those again: %v", err)
-			}
-			break
-		}
-		for _, q := range queues {
-			r.askedQueues = append(r.askedQueues, QueueTopics{Name: q.Name, Topics: []string{t.Name}})
-		}
-	}
-	return r.askedQueues
 }
 
 // lacksOrigins reports whether a record that the source still has was copied without the origin that it needs. That happens if the run

@@ -249,8 +249,7 @@ func (q *Queue) losses() (all []loss) {
 	return all
 }
 
-// announceQueues sends notes on what the queues would lose if the switch were now. It does so once in a run, and sends nothing if the
-// source is too old to answer.
+// announceQueues sends notes on what the queues would lose if the switch were now. It does so once in a run.
 func (r *run) announceQueues(ctx context.Context, snapshot Snapshot) {
 	if r.announced {
 		return
@@ -261,7 +260,7 @@ func (r *run) announceQueues(ctx context.Context, snapshot Snapshot) {
 		topics = append(topics, t.Name)
 	}
 	queues, err := r.source.Queues(ctx, topics)
-	if err != nil && !errors.Is(err, stream.ErrUnsupported) && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil {
 		r.notef("only the switch will say what the queues lose: %v", err)
 	}
 	grave := r.noteOtherLosses(queues)

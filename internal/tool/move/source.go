@@ -25,10 +25,9 @@ type Source interface {
 
 // Snapshot describes a source.
 type Snapshot struct {
-	Topics []Topic `json:"topics"`
-	Queues int     `json:"queues"`
-	Cleans bool    `json:"cleans"` // retention and compaction are running
-	// QueueTopics is empty for a program of an earlier release.
+	Topics      []Topic       `json:"topics"`
+	Queues      int           `json:"queues"`
+	Cleans      bool          `json:"cleans"` // retention and compaction are running
 	QueueTopics []QueueTopics `json:"queue_topics,omitzero"`
 }
 

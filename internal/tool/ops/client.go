@@ -10,10 +10,7 @@ import (
 	"math"
 	"net"
 	"os"
-	"strings"
 	"time"
-
-	"github.com/runnelmq/runnel/stream"
 )
 
 const (
@@ -38,8 +35,8 @@ func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
 		err = fmt.Errorf("the program does not answer within %v", greetingTimeout)
 	case err != nil:
 		err = fmt.Errorf("the program does not answer: %w", err)
-	case hello.Version != protocolVersion:
-		err = versionError(hello.Version, protocolVersion)
+	case hello.Speaks != protocolVersion:
+		err = &versionError{program: cmp.Or(hello.Speaks, hello.Version), command: protocolVersion}
 	case hello.Error != nil:
 		err = hello.Error
 	default:
@@ -48,11 +45,6 @@ func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
 	}
 	c.Close()
 	return nil, nil, err
-}
-
-func versionError(server, client int) error {
-	return fmt.Errorf("%w: the program speaks version %d of the inspect protocol, the command version %d",
-		stream.ErrUnsupported, server, client)
 }
 
 // callSocket runs an operation through the socket.
@@ -89,7 +81,7 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 			return cmp.Or(ctx.Err(), fmt.Errorf("lost the connection to the running program (%v); "+
 				"the command may have been carried out in part", err))
 		case r.Error != nil:
-			return withOlderHint(op, r.Error)
+			return r.Error
 		case r.Done:
 			return nil
 		case r.Progress != nil:
@@ -102,14 +94,6 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 			}
 		}
 	}
-}
-
-// withOlderHint says how to reach the state of a program that has no operations for it.
-func withOlderHint(op string, err error) error {
-	if strings.HasPrefix(op, "state.") && errors.Is(err, stream.ErrUnsupported) && strings.Contains(err.Error(), "has no operation") {
-		return fmt.Errorf("%w; to read the state, add --no-socket, and to change it, stop the program", err)
-	}
-	return err
 }
 
 // closeWrite closes the sending side, which cancels the operation.

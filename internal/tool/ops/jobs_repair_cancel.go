@@ -46,7 +46,7 @@ func (r *repair) cancel(ctx context.Context) (applyFunc, error) {
 		r.warnOfLaterJob(ctx)
 	}
 	hasDeadChild := r.job.last(jobtable.EventChild, jobtable.OutcomeDead) != nil
-	if (leavesChildren || (hasDeadChild && !isTree)) {
+	if leavesChildren || (hasDeadChild && !isTree) {
 		r.describeLateUndos()
 	}
 

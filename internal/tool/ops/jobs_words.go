@@ -38,7 +38,7 @@ func OutcomeWord(outcome stream.JobOutcome) string {
 
 // Word returns the label for the job's state, or for its outcome if it is finished.
 func (j *Job) Word() string {
-	if j.State == stream.JobFinished && j.Outcome != 0 { // an older program does not send it
+	if j.State == stream.JobFinished && j.Outcome != 0 { // a job that is known only by its timeline may have none
 		return OutcomeWord(j.Outcome)
 	}
 	return StateWord(j.State)

@@ -6,8 +6,7 @@
 //
 // An operation takes one request and sends any number of results. Both cross the socket as JSON:
 //
-//   - Names of operations and fields never change. Either side may be the newer one.
-//   - The server refuses a request with a field that it does not know. So tag new request fields omitzero.
+//   - A change of that JSON needs a new protocolVersion. Many results are also the output of --json, so their fields keep their names.
 //   - A string that need not be UTF-8, such as a group's name or a path, is a Text. Paths are absolute.
 package ops
 
@@ -16,6 +15,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/stream"
@@ -78,8 +78,14 @@ type Op[Request, Result any] struct {
 	fn     func(context.Context, backendClient, Request, Out[Result]) error
 }
 
-// handlers are the operations by name, as the server calls them.
-var handlers = map[string]func(context.Context, *stream.Engine, []byte, *replier) error{}
+// handler is an operation as the server calls it.
+type handler struct {
+	serve           func(context.Context, *stream.Engine, []byte, *replier) error
+	request, result reflect.Type // for the test that pins the protocol
+}
+
+// handlers are the operations by name.
+var handlers = map[string]handler{}
 
 // define is like defineOnBackend, for an operation that needs an engine. On a cluster the operation returns errNeedsEngine.
 func define[Request, Result any](
@@ -98,17 +104,17 @@ func defineOnBackend[Request, Result any](
 	name string, access Access, fn func(context.Context, backendClient, Request, Out[Result]) error,
 ) Op[Request, Result] {
 	op := Op[Request, Result]{access, name, fn}
-	handlers[name] = func(ctx context.Context, e *stream.Engine, body []byte, r *replier) error {
+	serve := func(ctx context.Context, e *stream.Engine, body []byte, r *replier) error {
 		var req Request
 		d := json.NewDecoder(bytes.NewReader(body))
 		d.DisallowUnknownFields()
 		if err := d.Decode(&req); err != nil {
-			return fmt.Errorf("%w: the running program cannot read this request; its Runnel may be older: %w",
-				stream.ErrUnsupported, err)
+			return fmt.Errorf("cannot read the request: %w", err)
 		}
 		*uploadOf(&req) = r.upload
 		return op.runOn(ctx, e, req, r, func(res Result) error { return r.send(reply{Result: res}) })
 	}
+	handlers[name] = handler{serve, reflect.TypeFor[Request](), reflect.TypeFor[Result]()}
 	return op
 }
 

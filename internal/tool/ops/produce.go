@@ -24,11 +24,8 @@ type ProduceRequest struct {
 	Records     []Record           `json:"records,omitzero"`
 	// Partitioner places the records that have no partition; see placement.Named.
 	Partitioner string `json:"partitioner,omitzero"`
-	// HasJobs says that records have a due time or an id. An older program, whose queues would ignore those, does not know this field
-	// and so refuses the request.
+	// HasJobs says that records have a due time or an id.
 	HasJobs bool `json:"has_jobs,omitzero"`
-	// Replaces does the same for stream.Replace.
-	Replaces bool `json:"replaces,omitzero"`
 	// Unsynced appends the records without a sync. It is for an engine with stream.Remote.Sync, where each sync waits for an upload.
 	// The records are durable only after a later request with Confirms, which carries no records.
 	Unsynced bool `json:"unsynced,omitzero"`
@@ -52,7 +49,7 @@ type Produced struct {
 	Records int `json:"records"`
 	// Prefix counts the records before the first failure. It is less than Records if other partitions have stored later records.
 	Prefix int `json:"prefix"`
-	// Later has the indexes of those later records. Release 7 leaves it out.
+	// Later has the indexes of those later records.
 	Later []int `json:"later,omitempty"`
 }
 

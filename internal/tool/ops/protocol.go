@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/runnelmq/runnel/stream"
@@ -11,16 +12,35 @@ import (
 
 // A connection carries one operation, as lines of JSON:
 //
-//	server  {"version":1}                                   or {"version":1,"error":…} if it is busy
-//	client  {"version":1,"op":"topics.list","body":{…}}
+//	server  {"version":1,"speaks":2}                        with "error":… if it is busy
+//	client  {"version":2,"op":"topics.list","body":{…}}
 //	server  {"result":…}, {"progress":…} or {"note":"…"}    any number
 //	server  {"done":true} or {"done":true,"error":…}
 //
 // A result of a type that implements attached has "bytes":N beside it, and N raw bytes follow its line. So does a request of a
 // type that embeds Upload.
 //
-// The client cancels by closing its sending side. The version rises only if this framing changes.
-const protocolVersion = 1
+// The client cancels by closing its sending side.
+//
+// Both ends must speak the same version. It rises with any change of these lines, of an operation's JSON or of its raw bytes.
+// testdata/operations.golden pins all but the raw bytes.
+const protocolVersion = 2
+
+// greeting returns the server's first line. Its "version" is always 1, because a command of version 1 then sends its request, and prints
+// the refusal that says what to do. A program of version 1 sends no "speaks".
+func greeting(busy error) reply {
+	return reply{Version: 1, Speaks: protocolVersion, Error: newSentError(busy)}
+}
+
+// versionError refuses a command beside a program of another version. It matches stream.ErrUnsupported.
+type versionError struct{ program, command int }
+
+func (e *versionError) Error() string {
+	return fmt.Sprintf("the program speaks version %d of the inspect protocol, and the command version %d; "+
+		"install the command from the Runnel version in the program's go.mod", e.program, e.command)
+}
+
+func (e *versionError) Unwrap() error { return stream.ErrUnsupported }
 
 // Limits of a request. They bound the memory that it takes in the host program.
 const (
@@ -39,6 +59,7 @@ type request struct {
 
 type replyOf[Result any] struct {
 	Version  int        `json:"version,omitzero"`
+	Speaks   int        `json:"speaks,omitzero"`
 	Result   Result     `json:"result,omitzero"`
 	Bytes    uint32     `json:"bytes,omitzero"`
 	Progress *Progress  `json:"progress,omitzero"`

@@ -82,7 +82,7 @@ func (s *Server) accept(ctx context.Context) {
 		default:
 			busy := fmt.Errorf("the program is already serving %d commands", maxConnections)
 			r := replier{conn: c, timeout: lastWriteTimeout}
-			_ = r.send(reply{Version: protocolVersion, Error: newSentError(busy)})
+			_ = r.send(greeting(busy))
 			c.Close()
 		}
 	}
@@ -103,7 +103,7 @@ func (s *Server) serve(ctx context.Context, c net.Conn) {
 		}
 	})
 	r := &replier{conn: c, timeout: requestTimeout}
-	if r.send(reply{Version: protocolVersion}) != nil {
+	if r.send(greeting(nil)) != nil {
 		return
 	}
 	_ = c.SetReadDeadline(time.Now().Add(requestTimeout))
@@ -132,10 +132,9 @@ func readRequest(r io.Reader) (req request, err error) {
 	case err != nil:
 		err = fmt.Errorf("cannot read the request: %w", err)
 	case req.Version != protocolVersion:
-		err = versionError(protocolVersion, req.Version)
-	case handlers[req.Op] == nil:
-		err = fmt.Errorf("%w: the running program has no operation %.64q; its Runnel may be older",
-			stream.ErrUnsupported, req.Op)
+		err = &versionError{program: protocolVersion, command: req.Version}
+	case handlers[req.Op].serve == nil:
+		err = fmt.Errorf("%w: the running program has no operation %.64q", stream.ErrUnsupported, req.Op)
 	}
 	return req, err
 }
@@ -163,7 +162,7 @@ func (s *Server) handle(ctx context.Context, req request, r *replier) (err error
 		r.timeout = 0
 	}
 	r.batched = batched[req.Op]
-	return handlers[req.Op](ctx, s.engine, req.Body, r)
+	return handlers[req.Op].serve(ctx, s.engine, req.Body, r)
 }
 
 // replier writes the replies of one connection. It is the operation's Observer.

@@ -80,7 +80,7 @@ func sendRaw(t *testing.T, target *Target, text string) net.Conn {
 }
 
 func misbehaveRequest(how string) string {
-	return fmt.Sprintf(`{"version":1,"op":"test.misbehave","body":%q}`+"\n", how)
+	return fmt.Sprintf(`{"version":2,"op":"test.misbehave","body":%q}`+"\n", how)
 }
 
 // A bad request or a panic gets an error, and the server goes on.
@@ -89,11 +89,10 @@ func TestServerSurvivesBadRequests(t *testing.T) {
 		target := servePipes(t, e)
 		cases := map[string]string{
 			"GET / HTTP/1.1":          "cannot read the request",
-			`{"version":2}`:           "the command version 2",
-			`{"version":1,"op":"no"}`: "has no operation",
+			`{"version":2,"op":"no"}`: "has no operation",
 			misbehaveRequest("panic"): "panicked",
 
-			`{"version":1,"op":"topics.delete","body":{"topic":"t","dry_run":true}}`: "unknown field",
+			`{"version":2,"op":"topics.delete","body":{"topic":"t","dry_run":true}}`: "unknown field",
 
 			strings.Repeat(",", maxRequestCommas+1): "too large",
 		}
@@ -155,7 +154,7 @@ func FuzzRequest(f *testing.F) {
 	f.Add([]byte(misbehaveRequest("wait")))
 	f.Add([]byte("\xff\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if req, err := readRequest(bytes.NewReader(b)); err == nil && handlers[req.Op] == nil {
+		if req, err := readRequest(bytes.NewReader(b)); err == nil && handlers[req.Op].serve == nil {
 			t.Errorf("accepted %q", req.Op)
 		}
 		var text Text

@@ -55,7 +55,7 @@ func stateCollectionOf(c look.Collection) StateCollection {
 	return StateCollection{kindNames[c.Kind], Text(c.Name)}
 }
 
-// Collection converts it back. A kind of a later release becomes 0.
+// Collection converts it back. An unknown kind becomes 0.
 func (c StateCollection) Collection() look.Collection {
 	return look.Collection{Kind: form.Kind(max(0, slices.Index(kindNames[:], c.Kind))), Name: string(c.Name)}
 }

@@ -196,6 +196,9 @@ func (e *lockedError) cause() string {
 }
 
 func (e *lockedError) Error() string {
+	if _, isOtherVersion := errors.AsType[*versionError](e.why); isOtherVersion {
+		return fmt.Sprintf("cannot ask the program that has %s open: %v", e.dir, e.why)
+	}
 	return e.cause() + ", so only topics and records can be read. " +
 		"This command needs the program stopped, or its socket (package stream/inspect)"
 }

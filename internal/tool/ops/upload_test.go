@@ -14,7 +14,7 @@ import (
 // An operation gets all bytes of an upload, or an error. Rows that end with their connection must not look like a whole file.
 func TestUploadIsWholeOrFails(t *testing.T) {
 	for rest, want := range map[string]error{"cd": nil, "c": errUploadCut} {
-		req := kit.Must(readRequest(bytes.NewBufferString(`{"version":1,"op":"state.import","bytes":4}` + "\nab")))(t)
+		req := kit.Must(readRequest(bytes.NewBufferString(`{"version":2,"op":"state.import","bytes":4}` + "\nab")))(t)
 		command, program := net.Pipe()
 		go func() {
 			_, _ = io.WriteString(command, rest)
@@ -28,12 +28,12 @@ func TestUploadIsWholeOrFails(t *testing.T) {
 	}
 }
 
-// A program of an earlier release refuses the operation without reading its upload.
-func TestUploadToAnOlderProgram(t *testing.T) {
+// The command gets the reason, although the program refuses the operation without reading its upload.
+func TestUploadIsRefused(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
 		unknown := ImportState
-		unknown.name = "state.later"
+		unknown.name = "state.unknown"
 		req := StateImportRequest{Upload: Upload{bytes.NewReader(make([]byte, 1<<20)), 1 << 20}}
-		kit.Says(t, unknown.Run(t.Context(), servePipes(t, e), req, nil), stream.ErrUnsupported, "may be older; to read the state, add --no-socket")
+		kit.Says(t, unknown.Run(t.Context(), servePipes(t, e), req, nil), stream.ErrUnsupported, "has no operation")
 	})
 }

@@ -1,7 +1,6 @@
 package pages
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -59,7 +58,7 @@ func (v *visit) showGroup() error {
 	}
 	if s.Pager == nil && g.Lag != nil { // the rows are exact, and the total should be theirs
 		s.Summary.Lag, s.Summary.LagMillis = *g.Lag, g.LagMillis
-		s.Summary.LagBytes = *cmp.Or(g.LagBytes, &s.Summary.LagBytes) // an older program tells none
+		s.Summary.LagBytes = *g.LagBytes
 	}
 	s.Summary.Group = name
 	s.Status = groupStatus(s.Summary, o)

@@ -125,9 +125,6 @@ func (v *visit) findRows(ctx context.Context, request ops.FindRequest, send func
 		}
 		return send(row)
 	})
-	if errors.Is(err, stream.ErrUnsupported) { // the program has an older Runnel
-		return nil
-	}
 	return err
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/tool/ops"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // This file shows the tables, windows and timers of a processor.
@@ -247,7 +246,7 @@ func (v *visit) findInProcessors(key ops.Text) (summary string) {
 		return ""
 	}
 	survey, _, err := one(v, ops.SurveyProcessors, ops.SurveyRequest{Window: ops.Window{Count: rowsPerPage}})
-	if err != nil && !errors.Is(err, stream.ErrUnsupported) { // the program may have an older Runnel
+	if err != nil {
 		v.Notef("the processors were not searched: %v", err)
 	}
 	if survey.All == 0 {

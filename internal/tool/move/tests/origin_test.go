@@ -140,45 +140,6 @@ func TestRivalWithoutOrigins(t *testing.T) {
 	}
 }
 
-// earlierSource is a program whose snapshot does not name the topics of its queues.
-type earlierSource struct {
-	move.Local
-	queuesErr error
-}
-
-func (s earlierSource) Describe(ctx context.Context, topics []string) (move.Snapshot, error) {
-	snapshot, err := s.Local.Describe(ctx, topics)
-	snapshot.QueueTopics = nil
-	return snapshot, err
-}
-
-func (s earlierSource) Queues(ctx context.Context, topics []string) ([]move.Queue, error) {
-	if s.queuesErr != nil {
-		return nil, s.queuesErr
-	}
-	return s.Local.Queues(ctx, topics)
-}
-
-// A program of an earlier release is asked about each topic. If it is too old for that, the switch copies the queue's topic again.
-func TestOriginsFromAnEarlierProgram(t *testing.T) {
-	for queuesErr, copied := range map[error]int64{nil: 0, stream.ErrUnsupported: 2} {
-		withPair(t, func(p *pair) {
-			p.writeShifted()
-			p.createQueue()
-			other := stream.TopicPartition{Topic: "other"}
-			streamtest.CreateTopic(p, p.src, other.Topic, 1)
-			streamtest.Produce(p, p.src, other.Topic, "deleted", "a")
-			kit.Check(p, p.src.Admin().DeleteRecords(p.ctx, map[stream.TopicPartition]int64{other: 1}))
-
-			notes := kit.Must(move.Run(p.ctx, earlierSource{move.Local{Engine: p.src}, queuesErr}, p.dst, move.Options{}))(p).Notes
-			kit.Eq(p, "warned", strings.Contains(fmt.Sprint(notes), "copy those again"), copied > 0)
-			kit.Eq(p, "copied by the switch", p.finish().Copied, copied)
-			p.requireSame(t0, 0, 0)
-			p.requireSame(other, 0, 0)
-		})
-	}
-}
-
 // Origins make a chunk end earlier. A record at the topic's limit moves all the same.
 func TestOriginsAndLimits(t *testing.T) {
 	withPair(t, func(p *pair) {
