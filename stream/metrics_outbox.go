@@ -22,7 +22,7 @@ type OutboxMetrics struct {
 	Failure string
 
 	// Leader says that this relay is the one that sends the rows. HasLease is false while the tables for the relays' lease are
-	// missing, or the relay has no permission to use them.
+	// missing, or the relay has no permission to use them. It then sends nothing, and Err says what to do.
 	Leader, HasLease bool
 	// Sent counts the rows that this call of Run has produced. Repeated counts the rows that it has made pending again because no
 	// running engine had their records, as after a restore.

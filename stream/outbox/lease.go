@@ -5,32 +5,33 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/runnelmq/runnel/stream"
 )
 
 // errLeaseLost ends the session of a relay whose lease another one has taken.
 var errLeaseLost = errors.New("another relay has the lease")
 
-// checkLease finds out whether the lease can be used, and warns once if not.
+// checkLease returns an error unless the tables of the lease can be used. If a relay starts with only the table of rows, the error ends
+// Run, so that the deploy fails and rows do not pile up unnoticed. In any other case a migration or a restore may be under way.
 func (r *relay) checkLease(ctx context.Context) error {
-	hasLease, err := r.tables.hasLease(ctx)
+	found, err := r.tables.findUsable(ctx)
 	if err != nil {
 		return fmt.Errorf("look for the tables of the lease: %w", err)
 	}
-	if !hasLease && !r.hasWarnedOfLease {
-		r.logger.Warn("outbox: running without a lease, so only one instance may run this relay; "+
-			"execute Schema, and grant SELECT, INSERT, UPDATE and DELETE on its new tables",
-			"tables", r.config.Name+"_relays, "+r.config.Name+"_lease")
+	r.status.HasLease = found.lease
+	if found.lease {
+		return nil
 	}
-	r.hasWarnedOfLease = !hasLease
-	r.status.HasLease = hasLease
-	return nil
+	err = fmt.Errorf("the relay cannot use the tables %[1]s_relays and %[1]s_lease; %s", r.config.Name, schemaRemedy)
+	if found.rows && r.isStarting {
+		return fmt.Errorf("%w: %v", stream.ErrInvalidConfig, err)
+	}
+	return err
 }
 
 // beat stores this relay's claim, and reads those of the others. It returns errLeaseLost if this relay has just lost the lease.
 func (r *relay) beat(ctx context.Context) error {
-	if !r.status.HasLease {
-		return nil
-	}
 	began := time.Now()
 	r.membership.self.beat++
 	r.membership.self.lists = r.held.claim()
@@ -70,9 +71,6 @@ func (r *relay) stepDown() error {
 // another engine, confirmLease also writes the list into the lease, since such a successor cannot see whether the commit has happened.
 // Without such a peer, a read is enough.
 func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
-	if !r.status.HasLease {
-		return nil
-	}
 	if err := r.keepAlive(ctx); err != nil {
 		return err
 	}
@@ -93,9 +91,6 @@ func (r *relay) confirmLease(ctx context.Context, l list) (err error) {
 
 // withdrawList undoes confirmLease after a refusal. The next list has the same number, and would vouch for the rows of this one.
 func (r *relay) withdrawList(ctx context.Context, l list) error {
-	if !r.status.HasLease {
-		return nil
-	}
 	if err := r.tables.withdrawList(ctx, l); err != nil {
 		return fmt.Errorf("take a list out of the lease: %w", err)
 	}
@@ -213,9 +208,6 @@ func (r *relay) refreshClaim(ctx context.Context) error {
 
 // forgetGone deletes the rows of the relays that have ended for good.
 func (r *relay) forgetGone(ctx context.Context) error {
-	if !r.status.HasLease { // the tables have gone since the last beat
-		return nil
-	}
 	for _, p := range r.membership.peers {
 		if r.membership.isPresent(p) {
 			continue
@@ -230,7 +222,7 @@ func (r *relay) forgetGone(ctx context.Context) error {
 
 // resign gives up the lease so that another relay can try, whose engine or connection may be better.
 func (r *relay) resign(ctx context.Context) {
-	if r.status.HasLease && r.status.Leader && r.membership.has((*peer).isAlive) && r.tables.passLease(ctx, r.membership.self.relay, 0) == nil {
+	if r.status.Leader && r.membership.has((*peer).isAlive) && r.tables.passLease(ctx, r.membership.self.relay, 0) == nil {
 		r.logger.Warn("outbox: this relay keeps failing, and leaves the lease to another")
 		r.status.Leader = false
 	}
@@ -239,7 +231,7 @@ func (r *relay) resign(ctx context.Context) {
 // leave marks this relay as stopped, so that the next relay need not wait for leaseTime. The claim stays for as long as the others expect
 // a restart.
 func (r *relay) leave(ctx context.Context) {
-	if !r.status.HasLease || r.membership.self.beat == 0 {
+	if r.membership.self.beat == 0 {
 		return
 	}
 	ctx, cancel := cleanupContext(ctx)

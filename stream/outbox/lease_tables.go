@@ -5,21 +5,23 @@ import (
 	"encoding/json"
 )
 
-// hasLease reports whether the tables of the lease exist, and may be used. Trying them would not tell that from an outage, since
-// each driver has its own errors.
-func (t tables) hasLease(ctx context.Context) (bool, error) {
-	query := `SELECT count(*) = 2 FROM sqlite_master WHERE name IN (?, ?)`
-	args := []any{t.name + "_relays", t.name + "_lease"}
+// usable says which tables exist, and may be used.
+type usable struct{ rows, lease bool }
+
+// findUsable asks the catalog. Trying the tables would not tell their absence from an outage, since each driver has its own errors.
+func (t tables) findUsable(ctx context.Context) (usable, error) {
+	query := `SELECT count(*) FILTER (WHERE name = ?) = 1, count(*) FILTER (WHERE name IN (?, ?)) = 2 FROM sqlite_master`
+	args := []any{t.name, t.name + "_relays", t.name + "_lease"}
 	if t.dialect == Postgres {
 		// Tables in another schema of the search_path than the table of rows belong to another outbox.
-		query = `SELECT count(*) = 8
+		query = `SELECT count(*) FILTER (WHERE t.oid = own.oid) = 4, count(*) FILTER (WHERE t.oid <> own.oid) = 8
 			FROM pg_catalog.pg_class AS t, pg_catalog.pg_class AS own, unnest(ARRAY['SELECT', 'INSERT', 'UPDATE', 'DELETE']) AS p
-			WHERE t.oid IN (to_regclass(?), to_regclass(?)) AND own.oid = to_regclass(?)
+			WHERE own.oid = to_regclass(?) AND t.oid IN (own.oid, to_regclass(?), to_regclass(?))
 			AND t.relnamespace = own.relnamespace AND has_table_privilege(t.oid, p)`
-		args = []any{t.quoted("_relays"), t.quoted("_lease"), t.quoted("")}
+		args = []any{t.quoted(""), t.quoted("_relays"), t.quoted("_lease")}
 	}
-	has, _, err := selectOne(ctx, t, oneColumn[bool], query, args...)
-	return has, err
+	found, _, err := selectOne(ctx, t, func(u *usable) []any { return []any{&u.rows, &u.lease} }, query, args...)
+	return found, err
 }
 
 // storeMember writes the whole row of a relay, which a leader or a restore may have removed.

@@ -18,9 +18,6 @@ func (s *session) markLastRounds(ctx context.Context) error {
 			return err
 		}
 	}
-	if !s.status.HasLease {
-		return nil
-	}
 	// That leader may not know yet whether its commit has succeeded. If it has not, the rows lose their marks again.
 	l, err := s.tables.announcedList(ctx)
 	if err != nil {

@@ -62,7 +62,7 @@ func (o *Outbox) logger() *slog.Logger {
 // at each start or in a migration. It returns "" if the configuration is invalid.
 //
 // No statement contains a semicolon. For PostgreSQL there is only one, a DO block. If all tables exist, it takes no lock and needs
-// no right. Instances may run it at once. If a role may not add the tables of the lease, the block leaves them out; see Run.
+// no right. Instances may run it at once. If a table is missing and the role may not create it, the block fails, and changes nothing.
 // Without Config.Schema, the tables go into the first schema of the search_path. A role that may not create any there uses those of
 // a later schema.
 func (o *Outbox) Schema() string {

@@ -44,9 +44,9 @@ func isAny(err error, kinds []error) bool {
 // within 2 s after the leader has returned, and about 10 s after it has died. A relay that starts with the leader's engine takes
 // the lease at once, so a restart does not wait. Rows that another living engine has are not sent again; see Config.Grace.
 //
-// The lease needs the tables <Name>_relays and <Name>_lease, with the rights SELECT, INSERT, UPDATE and DELETE. Without them Run warns,
-// looks for them again each minute, and relays as if it were alone. If two such relays use one engine, one of them returns
-// stream.ErrFenced. If they use two engines, each keeps sending the other's rows again.
+// The lease needs the tables <Name>_relays and <Name>_lease, with the rights SELECT, INSERT, UPDATE and DELETE. If Run starts, and can use
+// the table of rows but not those two, it returns stream.ErrInvalidConfig. Execute Schema as a role that may create tables, which keeps
+// the rows. Add and Once work meanwhile, and the next Run sends the rows.
 //
 // Run logs the errors of the database and of storage, and tries again after a pause that grows from 0.1 s to 10 s. It returns
 // stream.ErrFenced if the relay of another database has sent rows under the same Config.Name, as soon as this relay has rows to send. Its
@@ -123,7 +123,6 @@ type relay struct {
 	isInDoubt        bool // the engine may have a list of the last session that held lacks
 	hasCheckedSync   bool
 	hasUpgradedTopic bool
-	hasWarnedOfLease bool
 }
 
 // randomID returns the id of a relay or a session.
@@ -180,15 +179,13 @@ func (r *relay) serve(ctx context.Context) (err error) {
 	if r.membership.self.engine, err = r.ensureListTopic(ctx); err != nil {
 		return err
 	}
-	if r.status.HasLease {
-		if err := r.awaitLease(ctx); err != nil {
-			return err
-		}
+	if err := r.awaitLease(ctx); err != nil {
+		return err
 	}
 	r.status.Leader = true
 	s := &session{relay: r, id: randomID()}
 	err = s.run(ctx)
-	if r.status.HasLease && errors.Is(err, stream.ErrFenced) {
+	if errors.Is(err, stream.ErrFenced) {
 		return s.handleFencing(ctx, err)
 	}
 	return err

@@ -57,13 +57,14 @@ var (
 		"{bytes}", "BYTEA", "{strict}", "")
 )
 
-// A role that may only use the tables of an earlier release has to get past this block, and then relays without the lease.
+// schemaRemedy ends the errors about missing tables. It is also part of a string in SQL, so it has no quote or percent sign.
+const schemaRemedy = "execute Outbox.Schema as a role that may create tables, which keeps the rows, " +
+	"and grant the role of the application SELECT, INSERT, UPDATE and DELETE on the new tables"
+
 const postgresSchema = `DECLARE prefix text := %s;
 BEGIN
-%sBEGIN
 %sEXCEPTION WHEN insufficient_privilege THEN
-RAISE WARNING 'outbox %s has no lease: %%', SQLERRM;
-END;
+RAISE insufficient_privilege USING MESSAGE = 'outbox %s lacks tables (' || SQLERRM || '): %s';
 END`
 
 // postgresPrefix says where to look for the tables without Config.Schema. As with a plain CREATE TABLE, the first schema of the
@@ -85,14 +86,16 @@ PERFORM pg_advisory_xact_lock(125848689468780);
 
 // creation returns the statements of Outbox.Schema.
 func (t tables) creation() string {
+	// The lease comes first, so that a relay that starts meanwhile does not find the table of rows without it.
+	statements := t.createAll(leaseObjects) + t.createAll(rowObjects)
 	if t.dialect != Postgres {
-		return sqliteTypes.Replace(t.createAll(rowObjects) + t.createAll(leaseObjects))
+		return sqliteTypes.Replace(statements)
 	}
 	prefix := postgresPrefix
 	if t.schema != "" {
 		prefix = `'"` + t.schema + `".'`
 	}
-	block := postgresTypes.Replace(fmt.Sprintf(postgresSchema, prefix, t.createAll(rowObjects), t.createAll(leaseObjects), t.name))
+	block := postgresTypes.Replace(fmt.Sprintf(postgresSchema, prefix, statements, t.name, schemaRemedy))
 	return "DO E'" + escapeBlock.Replace(block) + "';\n"
 }
 

@@ -97,7 +97,7 @@ func (s *session) awaitRound(ctx context.Context) error {
 		return ctx.Err()
 	}
 	pollAt := time.Now().Add(s.config.Poll)
-	for s.status.HasLease && s.nextBeat().Before(pollAt) {
+	for s.nextBeat().Before(pollAt) {
 		if s.idle(ctx, s.nextBeat(), s.signals.notified) || ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -190,15 +190,6 @@ func (s *session) maintain(ctx context.Context) (err error) {
 
 // check compares the database with the engines, since either may have changed without an error.
 func (s *session) check(ctx context.Context) error {
-	if !s.status.HasLease && !s.maintainedAt.IsZero() {
-		if err := s.checkLease(ctx); err != nil {
-			return err
-		}
-		if s.status.HasLease {
-			s.status.Leader = false
-			return errRestart
-		}
-	}
 	// An idle leader would go on claiming the lists of a server that is gone, and keep their rows from another engine.
 	if s.membership.has(s.membership.vouches) {
 		if _, err := endOfLists(ctx, s.client); err != nil {

@@ -15,8 +15,7 @@ import (
 	"github.com/runnelmq/runnel/stream/job"
 )
 
-// A mark does not say where the record is: the table of an earlier release has no column for that, and that release's relay would not
-// fill one. So a ticket looks for its job among those of its id.
+// A mark does not say where the record is, since the table has no column for that. So a ticket looks for its job among those of its id.
 
 // recentLists is how many offsets at the end of listTopic are likely to have the session of a row that has just been sent.
 const recentLists = 100

@@ -22,12 +22,11 @@ func TestOutbox(t *testing.T) {
 			report stream.OutboxMetrics
 			want   []string
 		}{
-			{stream.OutboxMetrics{At: now, Leader: true, Pending: 7}, []string{"Healthy", "Outbox shop", "sending", "only one instance"}},
-			{stream.OutboxMetrics{At: now, HasLease: true}, []string{"Healthy", "standing by"}},
+			{stream.OutboxMetrics{At: now, Leader: true, Pending: 7}, []string{"Healthy", "Outbox shop", "sending"}},
+			{stream.OutboxMetrics{At: now}, []string{"Healthy", "standing by"}},
 			{stream.OutboxMetrics{At: now, Pending: 1, Oldest: 2 * time.Minute}, []string{"Outbox behind"}},
 			{stream.OutboxMetrics{At: now, Failed: 1, Failure: "row 3 <b>"}, []string{"Outbox stuck", "row 3 <b>"}},
-			{stream.OutboxMetrics{At: now.Add(-time.Hour), HasLease: true}, []string{"Outbox stalled"}},
-			{stream.OutboxMetrics{At: now.Add(-time.Hour)}, []string{"Healthy"}},
+			{stream.OutboxMetrics{At: now.Add(-time.Hour)}, []string{"Outbox stalled"}},
 			{stream.OutboxMetrics{Err: errors.New("no connection")}, []string{"Outbox failing", "no connection", "not counted yet"}},
 		} {
 			internals.OutboxReportsOf(eng).Set("shop", 1, c.report.Leader, c.report, nil)

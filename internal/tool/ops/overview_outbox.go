@@ -12,8 +12,8 @@ import (
 const (
 	// maxOutboxWait is how long a row may be pending before its outbox counts as behind.
 	maxOutboxWait = time.Minute
-	// maxOutboxSilence is how old the figures of a relay with a lease may be before it counts as stalled. Such a relay counts its rows
-	// at least once a minute. The limit does not apply to a relay without a lease, which sleeps for its whole Poll.
+	// maxOutboxSilence is how old the figures of a relay may be before it counts as stalled. A relay counts its rows at least once a
+	// minute.
 	maxOutboxSilence = 2 * time.Minute
 )
 
@@ -21,7 +21,6 @@ const (
 type OutboxSummary struct {
 	Name         string `json:"name"`
 	Leader       bool   `json:"leader"`
-	HasLease     bool   `json:"has_lease"`
 	Error        string `json:"error,omitzero"`
 	Counted      bool   `json:"counted"` // the fields below are known
 	Stalled      bool   `json:"stalled,omitzero"`
@@ -62,10 +61,10 @@ func outboxesOf(c stream.Client) (outboxes []OutboxSummary) {
 	for _, name := range slices.Sorted(maps.Keys(reports)) {
 		m := reports[name]
 		o := OutboxSummary{
-			Name: name, Leader: m.Leader, HasLease: m.HasLease, Counted: !m.At.IsZero(),
+			Name: name, Leader: m.Leader, Counted: !m.At.IsZero(),
 			Pending: m.Pending, Failed: m.Failed, OldestMillis: m.Oldest.Milliseconds(), Failure: m.Failure,
 		}
-		o.Stalled = o.Counted && m.HasLease && time.Since(m.At) > maxOutboxSilence
+		o.Stalled = o.Counted && time.Since(m.At) > maxOutboxSilence
 		if m.Err != nil {
 			o.Error = m.Err.Error()
 		}

@@ -483,55 +483,6 @@ func TestRivalThatHasLeftNoRow(t *testing.T) {
 	}
 }
 
-// The relay without a lease does what one of release 4 does. TestBesideTheRelease has the real one.
-func TestLeaderLeavesTheRowsToARelayWithoutALease(t *testing.T) {
-	leaveTheRows(t, time.Second, takeover)
-	leaveTheRows(t, 9*time.Second, 2*takeover)
-}
-
-func leaveTheRows(t *testing.T, poll, patience time.Duration) {
-	onSQLite(t, func(w *world) {
-		w.config.Poll = poll
-		leader := w.join(w.eng)
-		w.exec("ALTER TABLE runnel_outbox_lease RENAME TO hidden")
-		w.start()
-		w.wantLogged("without a lease")
-		w.exec("ALTER TABLE hidden RENAME TO runnel_outbox_lease")
-		values := numbered("job", 10)
-		for _, value := range values {
-			w.add(value)
-			leader.box.Notify()
-			time.Sleep(3 * time.Second)
-		}
-		w.stop()
-		w.wantLogged("standing by while it sends")
-		w.atMost("the takeover", w.deliver("last"), patience)
-		w.want(append(values, "last")...)
-	})
-}
-
-func TestLeaseIsAddedWhileTheRelayRuns(t *testing.T) {
-	onSQLite(t, func(w *world) {
-		w.dropLease()
-		a := w.join(w.eng)
-		w.deliver("1")
-		time.Sleep(3 * time.Minute)
-		kit.Eq(w.t, "warnings", strings.Count(w.warnings(), "without a lease"), 1)
-		kit.Eq(w.t, "has a lease", a.metrics().HasLease, false)
-
-		w.exec(w.box().Schema())
-		w.deliver("2")
-		time.Sleep(time.Minute + handover)
-		b := w.join(w.newEngine())
-		a.stop()
-		w.deliver("3")
-		a.start()
-		time.Sleep(3 * time.Minute)
-		a.want("1", "2")
-		b.want("3")
-	})
-}
-
 // Instances with engines of their own stop, die at any statement, and come back within the grace.
 func TestRandomRestartsOfThreeEngines(t *testing.T) {
 	onSQLite(t, func(w *world) {
@@ -660,30 +611,7 @@ func TestNewReplicaStartsWhileTheLeaderRestarts(t *testing.T) {
 	})
 }
 
-// A leader that stands by for a relay without the lease also looks after the rows that wait for their topic.
-func TestTopicComesAfterTheRivalHasGone(t *testing.T) {
-	onSQLite(t, func(w *world) {
-		w.join(w.eng)
-		w.exec("ALTER TABLE runnel_outbox_lease RENAME TO hidden")
-		w.start()
-		w.wantLogged("without a lease")
-		w.exec("ALTER TABLE hidden RENAME TO runnel_outbox_lease")
-		w.addRecords(stream.Record{Topic: "late"})
-		w.add("1")
-		time.Sleep(3 * time.Second)
-		w.add("2")
-		w.wantLogged("standing by while it sends")
-		time.Sleep(3 * time.Second)
-		w.stop()
-		kit.Eq(w.t, "rows that wait for a topic", w.count("error IS NOT NULL"), 1)
-
-		kit.Check(w.t, w.eng.Admin().CreateTopic(w.t.Context(), "late", stream.TopicConfig{}))
-		time.Sleep(time.Minute)
-		kit.Eq(w.t, "records", len(streamtest.ReadAll(w.t, w.eng, "late")), 1)
-	})
-}
-
-// A migration takes the lease's tables away while the leader still knows of a relay that has stopped.
+// A restore takes the lease's tables away while the leader still knows of a relay that has stopped. The leader waits for them.
 func TestLeaseGoesWhileTheRelayRuns(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		w.config.Grace = time.Second
@@ -696,6 +624,13 @@ func TestLeaseGoesWhileTheRelayRuns(t *testing.T) {
 		w.dropLease()
 		w.add("2")
 		time.Sleep(3 * time.Minute)
+		leader.want("1")
+		kit.Contains(w.t, fmt.Sprint(leader.metrics().Err), schemaRemedy)
+		kit.Eq(w.t, "has a lease", leader.metrics().HasLease, false)
+
+		w.exec(w.box().Schema())
+		time.Sleep(time.Minute)
 		leader.want("1", "2")
+		kit.Eq(w.t, "has a lease", leader.metrics().HasLease, true)
 	})
 }

@@ -231,40 +231,17 @@ func TestClosedEngineEndsTheRelay(t *testing.T) {
 	})
 }
 
-func TestFencedRelayWithoutALeaseReturns(t *testing.T) {
-	onSQLite(t, func(w *world) {
-		w.dropLease()
-		w.config.Poll = time.Hour
-		w.send("a")
-		old := w.relay
-		w.start()
-		w.send("b")
-		// The old relay sees marks of a session that it does not know, and must leave them alone.
-		time.Sleep(2 * time.Hour)
-		w.stop()
-		w.relay = old
-		w.add("c")
-		old.Notify()
-		w.awaitEnd(stream.ErrFenced)
-		w.settle()
-		w.want("a", "b", "c")
-	})
-}
-
-// A transactional id expires after 7 days, and the old relay is then no longer fenced.
+// A transactional id expires after 7 days, so an idle relay opens a new producer before it sends.
 func TestRelayOutlivesItsTransactionalID(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.dropLease()
 		w.config.Poll = time.Hour
+		w.config.Keep = 30 * 24 * time.Hour
 		w.send("a")
-		old := w.relay
-		w.start()
-		time.Sleep(8*24*time.Hour + time.Minute)
-		w.sendWithoutMarks("b")
-		w.relay = old
-		w.send("c")
-		w.want("a", "b", "c")
-		kit.Eq(w.t, "a session has failed", strings.Contains(w.log.String(), "trying again"), false)
+		time.Sleep(8 * 24 * time.Hour)
+		w.send("b")
+		w.want("a", "b")
+		kit.Eq(w.t, "sessions", w.countIn("(SELECT DISTINCT session FROM runnel_outbox)"), 2)
+		kit.Eq(w.t, "log", w.warnings(), "")
 	})
 }
 

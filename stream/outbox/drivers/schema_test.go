@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"sync"
@@ -36,16 +37,48 @@ func (w *world) connectWith(old, changed string) *sql.DB {
 	return db
 }
 
-func TestTablesOfTheRelease(t *testing.T) {
+const schemaRemedy = "execute Outbox.Schema as a role that may create tables, which keeps the rows"
+
+// With the tables of release 4, Run says what to do, and touches no row. Writers and handlers go on, and nothing is lost or repeated.
+func TestTablesWithoutTheLease(t *testing.T) {
 	onBoth(t, func(w *world) {
-		w.useReleasedTables()
-		w.send("a")
-		w.wantLogged("without a lease")
+		w.send("sent")
 		w.stop()
+		w.exec("CREATE TABLE kept AS SELECT * FROM runnel_outbox")
+		w.useReleasedTables()
+		w.exec("INSERT INTO runnel_outbox SELECT id + 100, token, topic, record, session, list, sent_at, error FROM kept")
+		w.add("before")
+		kit.Eq(w.t, "handled", w.handleAll(), []string{"sent"})
+
+		kit.Says(w.t, w.runBriefly(w.box()), stream.ErrInvalidConfig, "runnel_outbox_lease; "+schemaRemedy)
+		kit.Is(w.t, w.metrics().Err, stream.ErrInvalidConfig)
+		w.add("meanwhile")
+		w.want("sent")
+
 		w.exec(w.box().Schema())
-		w.send("b")
-		w.want("a", "b")
-		kit.Eq(w.t, "relays", w.countIn("runnel_outbox_relays"), 1)
+		w.send("after")
+		w.want("sent", "before", "meanwhile", "after")
+		kit.Eq(w.t, "handled", w.handleAll(), []string{"before", "meanwhile", "after"})
+	})
+}
+
+// runBriefly returns the error of a Run that is expected to end by itself.
+func (w *world) runBriefly(box *outbox.Outbox) error {
+	ctx, cancel := context.WithTimeout(w.t.Context(), hang)
+	defer cancel()
+	return box.Run(ctx, w.eng)
+}
+
+// The first migration may run after the program has started.
+func TestRelayWaitsForItsFirstTables(t *testing.T) {
+	onBoth(t, func(w *world) {
+		w.dropLease()
+		w.exec("DROP TABLE runnel_outbox; DROP TABLE runnel_outbox_once")
+		w.start()
+		w.wantLogged(schemaRemedy)
+		w.exec(w.box().Schema())
+		w.send("a")
+		w.want("a")
 	})
 }
 
@@ -97,22 +130,21 @@ func TestRoleThatOwnsNothing(t *testing.T) {
 	grant := func(tables string) { w.exec("GRANT SELECT, INSERT, UPDATE, DELETE ON " + tables + " TO " + role) }
 	grant("runnel_outbox, runnel_outbox_once")
 	db := w.connectWith("test@", role+"@")
-	deploy := func(value string) (hasLease bool) {
-		box := outbox.New(db, w.config)
-		kit.Must(db.Exec(box.Schema()))(t)
-		w.relay = startRelay(box, w.eng)
-		defer w.stop()
-		w.send(value)
-		kit.Await(t, hang, "the figures", func() bool { return !w.metrics().At.IsZero() })
-		return w.metrics().HasLease
-	}
-	kit.Eq(t, "has a lease without its tables", deploy("a"), false)
+	box := outbox.New(db, w.config)
+	w.add("a")
+	_, err := db.Exec(box.Schema())
+	kit.Contains(t, fmt.Sprint(err), "permission denied", schemaRemedy)
+	kit.Says(t, w.runBriefly(box), stream.ErrInvalidConfig, schemaRemedy)
+
 	w.exec(w.box().Schema())
+	kit.Must(db.Exec(box.Schema()))(t)
 	grant("runnel_outbox_relays")
-	kit.Eq(t, "has a lease without all rights", deploy("b"), false)
+	kit.Says(t, w.runBriefly(box), stream.ErrInvalidConfig, "SELECT, INSERT, UPDATE and DELETE")
+
 	grant("runnel_outbox_lease")
-	kit.Eq(t, "has a lease", deploy("c"), true)
-	w.want("a", "b", "c")
+	w.relay = startRelay(box, w.eng)
+	w.send("b")
+	w.want("a", "b")
 	kit.Eq(t, "a session has failed", strings.Contains(w.log.String(), "trying again"), false)
 }
 
@@ -157,7 +189,7 @@ func TestTablesLaterInTheSearchPath(t *testing.T) {
 		return w.countIn("pg_tables WHERE schemaname = '" + first + "'")
 	}
 	kit.Eq(t, "tables of a role that may create none", tablesAfterSchema(first), 0)
-	kit.Eq(t, "tables of an owner, as in release 9c9eeab6", tablesAfterSchema("test"), 4)
+	kit.Eq(t, "tables of an owner", tablesAfterSchema("test"), 4)
 }
 
 // The lease of another service's outbox, later in the search_path, is not that of tables which release 4 has made.
@@ -167,7 +199,5 @@ func TestLeaseOfAnotherSchemaIsNotUsed(t *testing.T) {
 	w.exec("CREATE SCHEMA " + first)
 	db := w.connectWith("search_path=", "search_path="+first+",")
 	kit.Must(db.Exec(string(kit.Must(os.ReadFile("testdata/released/postgres.sql"))(t))))(t)
-	relay := startRelay(outbox.New(db, w.config), w.newEngine())
-	defer relay.stop()
-	w.wantLogged("without a lease")
+	kit.Says(t, w.runBriefly(outbox.New(db, w.config)), stream.ErrInvalidConfig, schemaRemedy)
 }

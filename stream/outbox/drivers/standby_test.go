@@ -96,9 +96,8 @@ func readsAreRepeatedInATransaction(w *world, replica standby) {
 	kit.Eq(w.t, "lines of log", strings.Count(w.warnings(), "\n"), 1)
 }
 
-// The standby shows a row as pending that was sent. Without a lease, nothing but the reads could hold the relay back.
+// The standby shows a row as pending that was sent.
 func relayWaitsForThePrimary(w *world, replica standby) {
-	w.dropLease()
 	w.add("a")
 	replica.freeze(w)
 	w.settle()

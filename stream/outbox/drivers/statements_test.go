@@ -176,7 +176,6 @@ func (w *world) readAndAdd() error {
 
 func TestTimeoutThatLooksLikeAFencing(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.dropLease()
 		w.withFaults().timeOut.Store(true)
 		w.send("a")
 		w.want("a")

@@ -75,7 +75,6 @@ func requestsGetTheirOwnResults(w *world, client stream.Client) {
 func TestRequestsGetTheirOwnResults(t *testing.T) {
 	onBoth(t, func(w *world) { requestsGetTheirOwnResults(w, w.eng) })
 	onSQLite(t, func(w *world) {
-		w.useReleasedTables()
 		w.connect(cluster.Options{FullQueues: true})
 		requestsGetTheirOwnResults(w, w.client)
 	})
