@@ -1,40 +1,27 @@
 package kit
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"strings"
 	"testing"
 )
 
-// PinProtocol compares the description of a protocol with a golden file, whose first line has the protocol's version. It fails if the
-// description has changed and the version has not, even with rewrite. It also fails if only the version has changed, since a new
-// version stops processes from working together during a deploy.
-func PinProtocol(t testing.TB, golden string, version int, description string, rewrite bool) {
+// PinProtocol compares the description of a protocol with the content of its golden file, whose first line has the protocol's version.
+// It fails if the description has changed and the version has not. It also fails if only the version has changed, since a new version
+// stops processes from working together during a deploy. Otherwise it returns what the file should contain.
+func PinProtocol(t testing.TB, golden []byte, version int, description string) []byte {
 	t.Helper()
-	stored, err := os.ReadFile(golden)
-	isNew := errors.Is(err, fs.ErrNotExist)
-	if !isNew {
-		Check(t, err)
-	}
 	header := fmt.Sprint("version ", version)
-	storedHeader, storedDescription, _ := strings.Cut(string(stored), "\n")
-	hasNewVersion, hasChanged := header != storedHeader, description != storedDescription
-
+	pinnedHeader, pinned, _ := strings.Cut(string(golden), "\n")
 	switch {
-	case hasChanged && !hasNewVersion:
-		t.Fatalf("the protocol differs from %s, so raise its version, and rewrite the file. If only a name or a sample has changed, "+
-			"or no release has %s yet, delete the file and rewrite it.\n%s", golden, header, firstDifference(description, storedDescription))
-	case hasNewVersion && !hasChanged:
-		t.Fatalf("the protocol is as in %s, so keep %s. If the same bytes have a new meaning, delete the file and rewrite it",
-			golden, storedHeader)
-	case hasChanged && !rewrite:
-		t.Fatalf("%s lacks %s; rewrite it", golden, header)
-	case hasChanged:
-		Check(t, os.WriteFile(golden, []byte(header+"\n"+description), 0o644))
+	case header == pinnedHeader && description != pinned:
+		t.Fatalf("the protocol has changed, so raise its version, and run this test with -rewrite. If only a name or a sample has changed, "+
+			"or no release has %s yet, delete the golden file instead.\n%s", header, firstDifference(description, pinned))
+	case header != pinnedHeader && description == pinned:
+		t.Fatalf("the protocol has not changed, so keep %s. If the same bytes have a new meaning, delete the golden file, and run "+
+			"this test with -rewrite", pinnedHeader)
 	}
+	return []byte(header + "\n" + description)
 }
 
 // firstDifference shows the first line in which two texts differ.

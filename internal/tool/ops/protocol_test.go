@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"bytes"
 	"cmp"
 	"encoding"
 	"encoding/json"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -33,7 +35,14 @@ func TestOperationsMatchTheirVersion(t *testing.T) {
 			fmt.Fprintln(&text, name, "result", shapeOf(handlers[name].result, nil))
 		}
 	}
-	kit.PinProtocol(t, "testdata/operations.golden", protocolVersion, text.String(), *rewrite)
+	const golden = "testdata/operations.golden"
+	stored, _ := os.ReadFile(golden) // -rewrite creates it
+	want := kit.PinProtocol(t, stored, protocolVersion, text.String())
+	if *rewrite {
+		kit.Check(t, os.WriteFile(golden, want, 0o644))
+	} else if !bytes.Equal(stored, want) {
+		t.Errorf("%s lacks this version; run the test with -rewrite", golden)
+	}
 }
 
 // shapeOf describes the JSON of a type. It uses the Go name only for a recursive struct, and for a plain type that encodes itself.

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"math"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -153,7 +154,14 @@ func TestCallsMatchTheirVersion(t *testing.T) {
 	for _, s := range meta.QueueSettings { // a worker that lacks a setting would remove it from the queue
 		fmt.Fprintf(&text, "setting %s\n", s.Name)
 	}
-	kit.PinProtocol(t, "testdata/calls.golden", int(Version), text.String(), *rewrite)
+	const golden = "testdata/calls.golden"
+	stored, _ := os.ReadFile(golden) // -rewrite creates it
+	want := kit.PinProtocol(t, stored, int(Version), text.String())
+	if *rewrite {
+		kit.Check(t, os.WriteFile(golden, want, 0o644))
+	} else if !bytes.Equal(stored, want) {
+		t.Errorf("%s lacks this version; run the test with -rewrite", golden)
+	}
 }
 
 func TestUnknownCallOrSettingIsMalformed(t *testing.T) {
