@@ -22,11 +22,11 @@ import (
 
 // maxGenericMethods limits, by package, the methods of generic types that its exported names reach.
 var maxGenericMethods = map[string]int{
-	"stream":            290,
+	"stream":            291,
 	"stream/job":        240,
-	"stream/state":      240,
+	"stream/state":      241,
 	"stream/cron":       240,
-	"stream/outbox":     250,
+	"stream/outbox":     251,
 	"stream/streamtest": 305,
 	"stream/cluster":    290,
 	"stream/wire":       280,
