@@ -148,10 +148,6 @@ func (a *app) printQueue(q ops.Queue) error {
 	line("dead", q.Dead)
 	line("oldest", notation.FormatAge(q.OldestMillis))
 
-	if q.Settings == nil {
-		a.out.Notef("the running program's Runnel is too old to show the settings")
-		return err
-	}
 	for _, s := range meta.QueueSettings {
 		if s.IsTopic || s.Number(q.Settings) > 0 {
 			line(s.Name, s.Text(q.Settings))

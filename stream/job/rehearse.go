@@ -61,8 +61,6 @@ var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.
 //   - A running worker handles that kind, but not the kind of the job.
 //   - A replay still passes that kind to Undo, and the release that first saved the undo is not known to have had a handler for it.
 //
-// Rehearse also logs if the process that runs the queue is too old to list the undos.
-//
 // It yields an error for what it cannot read, and continues. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 	ctx = usercode.OrBackground(ctx)

@@ -27,7 +27,7 @@ type Queue struct {
 	Overrunning  int64    `json:"overrunning"`
 	Paused       bool     `json:"paused"`
 	Dying        int64    `json:"dying,omitzero"`
-	// Settings is nil if the running program's Runnel is too old to send them.
+	// Settings is nil in the QueueSummary of a queue that has not answered.
 	Settings *QueueSettings `json:"settings"`
 	Clients  []QueueClient  `json:"clients,omitzero"`
 	// OwnKinds are the kinds that the workers in the queue's own process run.

@@ -23,7 +23,7 @@ type jobScreen struct {
 	Job     jobRow
 	Outcome status
 	Actions []action
-	Story   *story // nil: the running program is too old to tell it
+	Story   *story // nil: the timeline could not be read
 	Facts   []setting
 	Values  []jobValue
 	Lists   []*jobList
