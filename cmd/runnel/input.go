@@ -224,7 +224,7 @@ func (l *lineReader) next() (line []byte, err error) {
 	line = bytes.TrimPrefix(bytes.TrimSuffix(line, []byte("\r")), []byte(byteOrderMark))
 	switch {
 	case first && bytes.Contains(line, []byte{0}):
-		return nil, encodingError("the input looks like " + cmp.Or(fileKind(line), otherUnicode))
+		return nil, encodingError("the input has a zero byte, and looks like " + cmp.Or(fileKind(line), otherUnicode))
 	case first && l.ended && bytes.Contains(line, []byte("\r")):
 		return nil, encodingError("the input has CR but no LF between its lines")
 	}
