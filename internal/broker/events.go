@@ -34,6 +34,7 @@ type Events struct {
 // logEvents returns the callbacks that all logs share. Partition.logEvents adds those of one partition.
 func (o *Options) logEvents() log.Events {
 	ev, lg := o.Events, o.Logger
+	isReadOnly := o.ReadOnly
 	return log.Events{
 		TailCut: func(tp kafka.TopicPartition, c log.Cut) {
 			lg.Warn("torn tail cut", "partition", tp, "end", c.End, "file", c.File, "pos", c.Pos, "bytes", c.Bytes,
@@ -46,7 +47,11 @@ func (o *Options) logEvents() log.Events {
 			}
 		},
 		IndexRebuilt: func(tp kafka.TopicPartition, base int64, reason error) {
-			lg.Warn("index rebuilt", "partition", tp, "segment", base, "reason", reason)
+			report := lg.Warn
+			if isReadOnly { // a healthy writer replaces the indexes whenever it compacts
+				report = lg.Info
+			}
+			report("index rebuilt", "partition", tp, "segment", base, "reason", reason)
 			if ev.IndexRebuilt != nil {
 				ev.IndexRebuilt(tp, base, reason)
 			}

@@ -235,3 +235,22 @@ func TestReadOnlyEngineCleansNothing(t *testing.T) {
 		kit.Eq(t, "changes of the disk", g.Sim().Ops()-ops, 0)
 	})
 }
+
+// Beside a writer that compacts, a reader meets indexes that do not fit its segments. That is no reason for a warning.
+func TestReadOnlyRebuildsAnIndexWithoutAWarning(t *testing.T) {
+	dir := t.TempDir()
+	kit.Check(t, backupSource(t, dir, stream.Options{}).Close())
+	for _, index := range kit.Must(filepath.Glob(dir + "/topics/a-0/*index"))(t) {
+		kit.Check(t, os.WriteFile(index, []byte("torn"), 0o600))
+	}
+
+	var log kit.Log
+	eng := openUntilCleanup(t, dir, stream.Options{ReadOnly: true, Logger: log.Logger()})
+	c := rig.NewConsumer(t, eng, stream.ConsumerConfig{})
+	kit.Check(t, c.Assign(stream.TopicPartition{Topic: "a"}))
+	kit.Check(t, c.Seek(stream.TopicPartition{Topic: "a"}, 1))
+	kit.Eq(t, "records", rig.Poll(t, c, 1), []string{"1"})
+	kit.Check(t, eng.Close())
+	kit.Contains(t, log.String(), "index rebuilt")
+	kit.Eq(t, "warnings", log.Count("WARN"), 0)
+}
