@@ -111,8 +111,8 @@
 // # Group protocols
 //
 // Kafka has two protocols for groups: the classic one, and KIP-848, in which the broker assigns the partitions. A consumer uses
-// KIP-848 where it can, and Admin.Groups then shows the assignor "uniform". One group can have members of both protocols and of
-// earlier releases, so you can deploy and roll back one instance at a time. A consumer uses the classic protocol in these cases:
+// KIP-848 where it can, and Admin.Groups then shows the assignor "uniform". One group can have members of both protocols,
+// so you can deploy and roll back one instance at a time. A consumer uses the classic protocol in these cases:
 //
 //   - The cluster does not support KIP-848, like Kafka 3, or refuses to convert the group.
 //   - The broker's group.consumer.migration.policy is not "bidirectional", which is Kafka's default, or the client cannot read that

@@ -197,7 +197,7 @@ func storeOfAnEnding(t testing.TB) *fakeStore {
 	return store
 }
 
-// The count of the notes has the rounds too, since that is what keeps an earlier release from running the job.
+// The count of the notes has the rounds too.
 func TestStoredKeysOfARound(t *testing.T) {
 	_, tables, err := newFakeStore().open(DefaultLimits, 1)
 	kit.Check(t, err)

@@ -17,7 +17,7 @@ const (
 	FinishedRetention = "3155760000000"
 	// keptForGroups is how long records are kept even though all queues have copied them, since consumer groups may read them.
 	keptForGroups = 7 * 24 * time.Hour
-	// weekRetention is Kafka's default, and stood for DeleteFinished in release 4.
+	// weekRetention is Kafka's default, and on a stored topic it may stand for DeleteFinished.
 	weekRetention = "604800000"
 
 	deletionInterval = time.Hour

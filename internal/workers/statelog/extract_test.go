@@ -1,7 +1,6 @@
 package statelog
 
 import (
-	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"strconv"
@@ -83,20 +82,6 @@ func takeOverQuickly(t *testing.T, log Log) *keeper {
 	return kit.Must(tryTakeOver(t, log, (*Reader).SkipHistory))(t)
 }
 
-// asReleased returns a copy of the log whose keys have only the fields that release 4 reads.
-func (l *memoryLog) asReleased() *memoryLog {
-	released := l.part(int(l.start), len(l.records))
-	for i, r := range released.records {
-		end := len(magic) + 1
-		for range new(header).fields() {
-			_, size := binary.Varint(r.Key[end:])
-			end += size
-		}
-		released.records[i].Key = r.Key[:end]
-	}
-	return released
-}
-
 func TestStoredKeysOfExtracts(t *testing.T) {
 	const withoutSize = "runnel.state\x01\x08\x02\x04\x06\x00\x02\x04\x00\x14\x02"
 	for key, storeBytes := range map[string]int64{withoutSize: 0, withoutSize + "\x80\x80\x80\x01": 1 << 20} {
@@ -156,9 +141,6 @@ func TestExtractsAsAModel(t *testing.T) {
 					kit.Eq(t, "copies", k.copies(0), whole.copies(0))
 					kit.Eq(t, "other keys", k.state(), whole.state())
 					whole.close()
-					released := takeOver(t, log.asReleased())
-					kit.Eq(t, "copies of 9c9eeab6", released.copies(0), k.copies(0))
-					released.close()
 				case n < 9:
 					kit.Check(t, k.readHistory())
 					kit.Check(t, k.Rewrite())

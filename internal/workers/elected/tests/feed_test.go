@@ -172,8 +172,7 @@ func (r *rig) storeInTxn(rec stream.Record) stream.Txn {
 	return tx
 }
 
-// A keeper of release 5 cannot tell the records of a transaction from others, and would drop them as duplicates. It takes the offset in
-// the key of a mark for its end, so that must not lie behind the start of an open transaction.
+// The offset in the key of a stored mark does not lie behind the start of an open transaction; see jobtable.Arrival.HeldBack.
 func TestStoredMarksEndAtAnOpenTransaction(t *testing.T) {
 	withRig(t, func(r *rig) {
 		in := r.open(plain)
