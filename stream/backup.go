@@ -110,7 +110,7 @@ func (e *Engine) copyTo(ctx context.Context, dir string, o BackupOptions, restor
 	if dir == "" {
 		return BackupInfo{}, fmt.Errorf("%w: the directory path is empty", kafka.ErrInvalidConfig)
 	}
-	toDisk := e.fs != nil || e.b.Injection.Injector != nil // otherwise dir lies on the caller's optionsInside.FS
+	toDisk := e.fs != nil || e.b.Injection.Injector != nil // otherwise dir lies on the file system that a test has given the engine
 	if toDisk {
 		if dir, err = filepath.Abs(dir); err != nil {
 			return BackupInfo{}, err

@@ -135,7 +135,7 @@ func (p *jobPrinter) print(part ops.JobPart) error {
 		return p.children.row(jsonChild{"child", c, ops.Text(c.Result)},
 			idCell(c.Name), ops.OutcomeWord(c.Outcome), c.Topic, c.Partition, c.Offset, end)
 	}
-	return nil // a newer program has sent it
+	return nil
 }
 
 func (p *jobPrinter) printNote(word string, name ops.Text, value []byte) error {

@@ -225,7 +225,7 @@
 //   - Explain reports a hanging transaction: one that is open in a partition, but not at its coordinator. AbortTransaction ends it.
 //     A producer ends its own before it writes to the partition again.
 //   - Transactions lists the transactions of the whole cluster. Groups omits a classic group's leader and generation.
-//   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and Families leaves them out.
+//   - Metrics reports no groups or disk. Its fields for topics, partitions and syncs are 0, and WritePrometheus leaves them out.
 //
 // # Slow links
 //

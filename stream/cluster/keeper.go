@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
@@ -81,6 +82,8 @@ type fullQueue struct {
 	name    string
 	closing chans.Mutex
 	leave   func(context.Context) // see elected.Queues.Open; nil once it has been called, and on a Runnel
+
+	isWorker atomic.Bool // see noteWorker
 }
 
 func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
@@ -88,7 +91,7 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 	opening := backend.OpeningOf(ctx)
 	err := config.Validate()
 	if err == nil && c.elected != nil {
-		q.leave, err = c.elected.Open(ctx, config, opening)
+		q.leave, err = c.elected.Open(ctx, config)
 	}
 	if err == nil {
 		q.Worker, err = c.keeper.NewWorker(ctx, config, opening)
@@ -105,10 +108,20 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 }
 
 func (q *fullQueue) Run(ctx context.Context, fn func(ctx context.Context, d *stream.Delivery) error) error {
-	if q.client.elected != nil {
+	q.noteWorker()
+	return q.Worker.Run(ctx, fn)
+}
+
+func (q *fullQueue) Receive(ctx context.Context, max int) ([]*stream.Delivery, error) {
+	q.noteWorker()
+	return q.Worker.Receive(ctx, max)
+}
+
+// noteWorker tells the election that this instance runs jobs. To have the queue open is not enough, as a mere enqueuer has it too.
+func (q *fullQueue) noteWorker() {
+	if q.client.elected != nil && !q.isWorker.Swap(true) {
 		q.client.elected.NoteWorker(q.name)
 	}
-	return q.Worker.Run(ctx, fn)
 }
 
 func (q *fullQueue) Close(ctx context.Context) error {

@@ -20,7 +20,7 @@ import (
 const metricsTimeout = 2 * time.Second
 
 // Metrics reports on the producers and queues that this client has opened. It does not count topics, partitions and syncs, which
-// only the brokers know. Families leaves out what the client does not know.
+// only the brokers know. WritePrometheus leaves out what the client does not know.
 func (c *clusterClient) Metrics() stream.Metrics {
 	ctx, cancel := context.WithTimeout(context.Background(), metricsTimeout)
 	defer cancel()

@@ -52,7 +52,7 @@ func NewMonitor(client stream.Client, queues ...string) *Monitor {
 // monitorTimeout is half of Prometheus's default scrape_timeout.
 const monitorTimeout = 5 * time.Second
 
-// Metrics measures the queues, and returns within 5 s. It sets only the fields At, Queues and Err. Families leaves out all that is
+// Metrics measures the queues, and returns within 5 s. It sets only the fields At, Queues and Err. WritePrometheus leaves out all that is
 // not known.
 //
 //   - A full queue has QueueStats, OldestReady, Paused and Clients, but no counters.

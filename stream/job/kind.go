@@ -118,7 +118,7 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 	if err := q.checkTopic(k.Name, r.Topic); err != nil {
 		return Ticket{}, err
 	}
-	if len(lastHeader(headers, stream.HeaderJobID)) > 0 || lastHeader(headers, stream.HeaderDeadline) != nil {
+	if len(lastHeader(headers, stream.HeaderJobID)) > 0 {
 		ticket, err := q.jobs.Enqueue(ctx, q.producer, &r)
 		return Ticket{ticket, q}, err
 	}

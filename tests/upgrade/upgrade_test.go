@@ -23,7 +23,7 @@ var (
 // What the processes log, or say in errors.
 const (
 	isKeeper = "this instance runs the queue"
-	isTooNew = "upgrade the server, or on Kafka an instance that runs jobs"
+	isTooNew = "upgrade the server, or on Kafka call Run in an upgraded instance first"
 	isTooOld = "of Runnel's protocol, and the caller version 1; upgrade the caller"
 )
 

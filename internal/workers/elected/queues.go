@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -117,7 +116,7 @@ func (qs *Queues) Call(ctx context.Context, request []byte) ([]byte, error) {
 //
 // Call Open before opening the worker, and call leave once, after the worker's Close. If the client is the keeper then, it
 // continues to serve until a successor has taken over or leave's context ends.
-func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening backend.Opening) (leave func(context.Context), err error) {
+func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig) (leave func(context.Context), err error) {
 	l, err := qs.use(config.Group)
 	if err != nil {
 		return nil, err
@@ -129,7 +128,6 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 	l.update(func() {
 		l.mu.open++
 		l.mu.topics = ledger.SortedSet(slices.Concat(l.mu.topics, config.Topics))
-		l.mu.isWorker = l.mu.isWorker || !opening.DefersSettings
 		l.ensureCandidate()
 	})
 	leave = func(ctx context.Context) {
@@ -153,7 +151,7 @@ func (qs *Queues) Open(ctx context.Context, config stream.QueueConfig, opening b
 	return leave, nil
 }
 
-// NoteWorker records that the client runs jobs of a queue that it has opened. Open assumes this unless the settings are deferred.
+// NoteWorker records that the client runs jobs of a queue that it has opened.
 // A client that runs jobs takes the queue over from a keeper that runs none.
 func (qs *Queues) NoteWorker(queue string) {
 	l, err := qs.use(queue)

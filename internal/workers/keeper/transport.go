@@ -27,7 +27,7 @@ type versionError struct{ keeper, caller int16 }
 func (e versionError) Error() string {
 	remedy := "upgrade the caller"
 	if e.keeper < e.caller {
-		remedy = "upgrade the server, or on Kafka an instance that runs jobs"
+		remedy = "upgrade the server, or on Kafka call Run in an upgraded instance first"
 	}
 	return fmt.Sprintf("the queue's keeper speaks version %d of Runnel's protocol, and the caller version %d; %s", e.keeper, e.caller, remedy)
 }

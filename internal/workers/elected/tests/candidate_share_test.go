@@ -14,7 +14,7 @@ import (
 // openQueues opens the queues "q0" and so on, one after the other.
 func (in *instance) openQueues(n int) {
 	for i := range n {
-		kit.Must(in.NewQueue(in.rig.ctx, stream.QueueConfig{Group: fmt.Sprint("q", i), Topics: []string{"jobs"}}))(in.rig)
+		becomeWorker(kit.Must(in.NewQueue(in.rig.ctx, stream.QueueConfig{Group: fmt.Sprint("q", i), Topics: []string{"jobs"}}))(in.rig))
 	}
 }
 

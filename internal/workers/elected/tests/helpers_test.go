@@ -201,14 +201,22 @@ func (in *instance) tryOpen(c stream.QueueConfig) (err error) {
 	return err
 }
 
+// becomeWorker makes the election count the queue's instance as one that runs jobs. It takes none.
+func becomeWorker(q stream.Queue) {
+	ended, end := context.WithCancel(context.Background())
+	end()
+	_, _ = q.Receive(ended, 1)
+}
+
 // settleTime is enough for a rebalance of members that are alive.
 const settleTime = 2500 * time.Millisecond
 
-// open starts an instance with the queue, and lets the group settle. The first one is the keeper.
+// open starts an instance that counts as a worker of the queue, and lets the group settle. The first one is the keeper.
 func (r *rig) open(c stream.QueueConfig) *instance {
 	r.Helper()
 	in := r.connect()
 	r.ok(in.tryOpen(c))
+	becomeWorker(in.queue)
 	time.Sleep(settleTime)
 	return in
 }

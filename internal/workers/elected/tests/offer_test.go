@@ -64,9 +64,10 @@ func TestOnlyAWorkerRaisesTheVersion(t *testing.T) {
 		old := r.speaking(older).open(plain)
 		enqueuer, q := r.speaking(newer).openTyped()
 		mail := typed.Kind[string]{Name: "mail"}
-		kit.Must(mail.Enqueue(r.ctx, q, "plain"))(r) // without an id it needs no keeper
+		kit.Must(mail.Enqueue(r.ctx, q, "plain", stream.NotAfter(time.Now().Add(time.Hour))))(r) // without an id it needs no keeper
+		r.ok(r.connect().tryOpen(plain))
 		_, err := mail.Enqueue(r.ctx, q, "", stream.JobID("a"))
-		kit.Says(r, err, stream.ErrTimeout, "upgrade the server, or on Kafka an instance that runs jobs")
+		kit.Says(r, err, stream.ErrTimeout, "upgrade the server, or on Kafka call Run in an upgraded instance first")
 		tool := r.connect()
 		_, err = tool.jobs.Get(backend.OnlyLooking(r.ctx), "a")
 		kit.Says(r, err, keeper.ErrAway, "upgrade the server")
