@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,21 +79,39 @@ func (p topicPolicy) apply(k *kfake.Cluster) {
 	})
 }
 
-// emptyDatabase is a driver of database/sql whose queries find nothing. That is enough for a relay to start.
-type emptyDatabase struct{}
+// emptyDatabase is a driver of database/sql whose queries find the outbox's tables, and nothing in them. That is enough for a relay to
+// create its topic, and then to write its first heartbeat.
+type emptyDatabase struct {
+	hasHeartbeat *atomic.Bool
+	findsTables  bool // the statement asks for them, and has not been answered yet
+}
 
-func (d emptyDatabase) Connect(context.Context) (driver.Conn, error) { return d, nil }
-func (d emptyDatabase) Driver() driver.Driver                        { return nil }
-func (d emptyDatabase) Prepare(string) (driver.Stmt, error)          { return d, nil }
-func (d emptyDatabase) Begin() (driver.Tx, error)                    { return nil, errors.ErrUnsupported }
-func (d emptyDatabase) Close() error                                 { return nil }
-func (d emptyDatabase) NumInput() int                                { return -1 }
-func (d emptyDatabase) Exec([]driver.Value) (driver.Result, error) {
+func (d *emptyDatabase) Prepare(query string) (driver.Stmt, error) {
+	if strings.HasPrefix(query, "INSERT") {
+		d.hasHeartbeat.Store(true)
+	}
+	return &emptyDatabase{findsTables: strings.Contains(query, "sqlite_master")}, nil
+}
+
+func (d *emptyDatabase) Next(row []driver.Value) error {
+	if !d.findsTables {
+		return io.EOF
+	}
+	d.findsTables = false
+	copy(row, []driver.Value{true, true})
+	return nil
+}
+
+func (d *emptyDatabase) Connect(context.Context) (driver.Conn, error) { return d, nil }
+func (d *emptyDatabase) Driver() driver.Driver                        { return nil }
+func (d *emptyDatabase) Begin() (driver.Tx, error)                    { return nil, errors.ErrUnsupported }
+func (d *emptyDatabase) Close() error                                 { return nil }
+func (d *emptyDatabase) NumInput() int                                { return -1 }
+func (d *emptyDatabase) Exec([]driver.Value) (driver.Result, error) {
 	return driver.RowsAffected(0), nil
 }
-func (d emptyDatabase) Query([]driver.Value) (driver.Rows, error) { return d, nil }
-func (d emptyDatabase) Columns() []string                         { return nil }
-func (d emptyDatabase) Next([]driver.Value) error                 { return io.EOF }
+func (d *emptyDatabase) Query([]driver.Value) (driver.Rows, error) { return d, nil }
+func (d *emptyDatabase) Columns() []string                         { return []string{"rows", "lease"} }
 
 // whileRunning calls use while run runs, which must not end by itself.
 func whileRunning(t *testing.T, run func(context.Context) error, use func()) {
@@ -126,14 +145,14 @@ func startFeatures(t *testing.T, c stream.Client, logger *slog.Logger) {
 	kit.Check(t, newProducer(t, c, stream.ProducerConfig{Name: "n"}).Close(ctx))
 	withProcessor(t, c, "p", logger, func(*state.Processor) {})
 
-	db := sql.OpenDB(emptyDatabase{})
+	var hasHeartbeat atomic.Bool
+	db := sql.OpenDB(&emptyDatabase{hasHeartbeat: &hasHeartbeat})
 	defer db.Close()
 	box := outbox.New(db, outbox.Config{Dialect: outbox.SQLite, Logger: logger})
 	whileRunning(t, func(ctx context.Context) error { return box.Run(ctx, c) }, func() {
 		kit.Await(t, time.Minute, "the relay", func() bool {
-			m := c.Metrics().Outboxes["runnel_outbox"]
-			kit.Check(t, m.Err)
-			return m.Leader
+			kit.Check(t, c.Metrics().Outboxes["runnel_outbox"].Err)
+			return hasHeartbeat.Load()
 		})
 	})
 }
