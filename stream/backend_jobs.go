@@ -153,7 +153,7 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]bac
 
 	var counts []backend.DeadCount
 	for kind, n := range jobs {
-		counts = append(counts, backend.DeadCount{kind, n})
+		counts = append(counts, backend.DeadCount{ErrorKind: kind, Jobs: n})
 	}
 	slices.SortFunc(counts, func(a, b backend.DeadCount) int {
 		return cmp.Or(cmp.Compare(b.Jobs, a.Jobs), strings.Compare(a.ErrorKind, b.ErrorKind))

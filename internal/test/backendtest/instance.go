@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -54,11 +53,12 @@ func (c *Cluster) newInstance(clientID string) *instance {
 	return in
 }
 
-// stand makes the instance a candidate for a queue, as NewQueue does, but gives the queue no worker and no settings.
+// stand makes the instance a candidate for a queue, as a worker's Run does, but gives the queue no worker and no settings.
 func (in *instance) stand(config stream.QueueConfig) error {
 	config.Topics = nil // the worker warns of missing ones
-	leave, err := in.queues.Open(context.Background(), config, backend.Opening{})
+	leave, err := in.queues.Open(context.Background(), config)
 	if err == nil {
+		in.queues.NoteWorker(config.Group)
 		in.leaves[config.Group] = leave
 	}
 	return err
