@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -85,6 +86,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 
 	printer := log.New(out, "", 0)
 	config := state.Config{Name: "meter", Dir: filepath.Join(o.dir, "cache"), Address: url}
+	config.Logger = slog.Default() // it also says which instance is the owner
 	if o.isDemo {
 		config.Logger = quietLogger()
 	}
