@@ -66,6 +66,21 @@ func TestMarksKeepTheirOrderWhenTheClockGoesBack(t *testing.T) {
 	})
 }
 
+// A record that is written within the window and committed after it is no duplicate, even if the queue is closed at the commit.
+func TestRecordArrivesWithItsCommit(t *testing.T) {
+	withQueue(t, meta.Queue{DedupWindow: time.Minute}, 0, func(f *fixture) {
+		f.log.add(withID)
+		f.wantDrained("0/1")
+		f.second.addInTxn(1, withID)
+		f.wantDrained()
+		f.close()
+		time.Sleep(time.Hour)
+		f.second.commit(1)
+		f.open()
+		f.wantDrained("jobs1:0/1")
+	})
+}
+
 // With so long a window, the records of one second share a mark.
 const longWindow = 100 * time.Hour
 

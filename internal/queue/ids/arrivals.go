@@ -226,6 +226,7 @@ func (r *Registry) resumeWaitingForArrivals() {
 
 // arrivalOf returns when a record that is being classified arrived.
 func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
+	wasUncommitted := false // an earlier mark has seen the record in an open transaction
 	for from := jobtable.Start; ; {
 		mark, ok, err := p.Table.ArrivalFrom(from)
 		if !ok {
@@ -233,13 +234,14 @@ func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
 		}
 		if !ledger.MarkCovers(&mark, rec.Batch, rec.Offset) {
 			p.Queue.Spend(ledger.RecordCost)
+			wasUncommitted = wasUncommitted || (rec.Batch.Transactional() && rec.Offset < mark.End)
 			from = mark.Entry().Next()
 			continue
 		}
 
 		// A producer may set any timestamp, so it counts only if it lies within the mark's times. Otherwise assume the latest arrival, so
-		// that in doubt the job runs.
-		if mark.From <= rec.Timestamp && rec.Timestamp <= mark.To {
+		// that in doubt the job runs. The timestamp of a record that had to wait for its commit is not that of its arrival either.
+		if !wasUncommitted && mark.From <= rec.Timestamp && rec.Timestamp <= mark.To {
 			return arrival{mark.Event, rec.Timestamp}, nil
 		}
 		return arrival{mark.Event, mark.To}, nil
