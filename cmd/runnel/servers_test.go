@@ -132,7 +132,7 @@ func TestServersWithWorkers(t *testing.T) {
 				return nil
 			})
 		})()
-		time.Sleep(time.Second)
+		time.Sleep(5 * time.Second) // Run has started another election
 
 		keeper = map[bool]string{false: "the server", true: "shop-1 at "}[isKafka]
 		host := kit.Must(os.Hostname())(t)

@@ -41,7 +41,7 @@ type Config struct {
 	KeepOnce time.Duration
 	// Producer configures the relay's producer, such as its Partitioner and MaxMessageBytes. Leave Name and
 	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>. A TransactionTimeout of 0 means 10 s
-	// here, since all jobs wait that long for a relay that has died in its transaction.
+	// here, since all jobs wait that long for a relay that has died in its transaction. On a cluster, a MaxInFlight of 0 means 1.
 	Producer stream.ProducerConfig
 	// Logger gets the errors after which Run retries, rows that cannot be produced, restores, and reads that a standby has answered.
 	// Default: warnings and errors go to slog.Default.

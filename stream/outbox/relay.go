@@ -131,11 +131,15 @@ func randomID() int64 { return 1 + rand.Int64N(sessionLimit-1) }
 func (o *Outbox) newRelay(client stream.Client) *relay {
 	reports := internals.OutboxReportsOf(client)
 	self := member{relay: randomID()}
+	config := o.config
 	if _, isEmbedded := internals.BackendOf(client).(backend.Local); isEmbedded {
 		self.embedded = reports.ClientID()
+	} else if config.Producer.MaxInFlight == 0 {
+		// If the link slows down, the transaction times out, and its batches in flight would hold up the next one.
+		config.Producer.MaxInFlight = 1
 	}
 	return &relay{
-		config: o.config, tables: o.tables, signals: o.signals, client: client, reports: reports,
+		config: config, tables: o.tables, signals: o.signals, client: client, reports: reports,
 		logger:     o.logger(),
 		membership: membership{self: self, grace: o.config.Grace},
 		held:       newHoldings(o.config.Name, -1), rowLimit: maxRows, isStarting: true,
