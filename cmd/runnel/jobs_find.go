@@ -5,11 +5,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/runnelmq/runnel/stream"
-
 	"github.com/spf13/cobra"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 )
 
 func queuesFind(a *app) *cobra.Command {
