@@ -166,7 +166,7 @@ func (a *Agent) ask(ctx context.Context, j *job.Job[Prompt]) error {
 	if err := job.Undo(ctx, "refund", refund); err != nil {
 		return err
 	}
-	if _, err := job.Try(ctx, "charge", job.Retry{RunToEnd: true}, func(ctx context.Context) (struct{}, error) {
+	if _, err := job.Try(ctx, "charge", job.Retry{}, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, a.services.Charge(ctx, token, j.Args.Tenant)
 	}); err != nil {
 		return err

@@ -42,8 +42,8 @@ type attempt struct {
 		heldBack    *call         // the first call that has waited for noneRuns, or nil
 		pausedSteps []*call       // the steps in which a call has to wait; see call.outerStep
 
-		runningToEnd map[*call]<-chan struct{} // the steps with Retry.RunToEnd; each channel is closed when that ends or times out
-		hasUndos     bool                      // the handler has called Undo
+		shielded map[*call]<-chan struct{} // the running steps with a shield; each channel is closed when that step's context ends
+		undos    undoMarks
 
 		hasWarnedOfLimits bool
 	}

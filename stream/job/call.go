@@ -28,10 +28,10 @@ type call struct {
 	began      int64  // see client.Note
 	isInStep   bool
 	outerStep  *call // the outermost step that it is inside; nil if there is none, or if it was not given that step's context
-	// isInStepToEnd says that it has begun inside a step with Retry.RunToEnd.
-	isInStepToEnd bool
-	isRunning     bool // it counts in attempt.mu.running, which guards it
-	hasSaved      bool // it has begun to save a note
+	// isInShieldedStep says that it has begun inside a shielded step.
+	isInShieldedStep bool
+	isRunning        bool // it counts in attempt.mu.running, which guards it
+	hasSaved         bool // it has begun to save a note
 
 	saved    []byte // nil while it has no note
 	failures []byte // the note of its failures, for a step that has no value
@@ -56,7 +56,7 @@ func (a *attempt) newCall(ctx context.Context, verb, name string) *call {
 	if step, ok := ctx.Value(stepKey{}).(*call); ok && step.attempt == a {
 		c.isInStep = true
 		c.outerStep = step
-		c.isInStepToEnd = isRunningToEnd(ctx)
+		c.isInShieldedStep = isShielded(ctx)
 	}
 	return c
 }

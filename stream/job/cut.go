@@ -5,57 +5,108 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Cancelling a step's context does not take back a request that the step has sent. If the job's undos then run, they may find nothing to
-// undo, and the request takes effect after them. This file implements Retry.RunToEnd, which prevents that, and the warning for the cases
-// in which it is not prevented.
+// undo, and the request takes effect after them. So the step that follows an Undo is shielded from a cancel for DrainTimeout, and one with
+// Retry.RunToEnd for as long as it runs. This file has the shield, and the warning for a step that is cut short all the same.
 //
 // The queue needs to know nothing of such a step. Undos begin only when the lease of their job has ended, and a cancelled job keeps its
 // lease until the handler returns.
 
-// withoutCancel returns the context of a step that runs to its end. The caller must call end when the step has returned.
-func (c *call) withoutCancel(ctx context.Context) (_ context.Context, end func()) {
-	ctx, cancel := client.WhileLeased(ctx)
+// undoMarks says which steps follow a call of Undo.
+type undoMarks struct {
+	hasAny bool // the handler has called Undo
+	// isFresh says that no step has come on the handler's own goroutine since the last Undo.
+	isFresh bool
+	// isInBranch says that another goroutine has called Undo. Calls have no order there, so any step outside the handler's own goroutine
+	// may be the one that follows.
+	isInBranch bool
+}
+
+// noteUndo records a call of Undo, also in a replay.
+func (c *call) noteUndo() {
+	isInBranch := !c.isInOrder()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.runningToEnd == nil {
-		c.mu.runningToEnd = map[*call]<-chan struct{}{}
+	c.mu.undos = undoMarks{hasAny: true, isFresh: true, isInBranch: isInBranch || c.mu.undos.isInBranch}
+}
+
+// followsUndo reports whether an Undo may be meant for this step. Call it once for each step, also in a replay.
+func (c *call) followsUndo() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	marks := c.mu.undos
+	if c.isInStep || (!marks.isFresh && !marks.isInBranch) {
+		return false
 	}
-	c.mu.runningToEnd[c] = ctx.Done()
-	return context.WithValue(ctx, toEndKey{}, ctx), func() {
+	if !c.isInOrder() {
+		return true
+	}
+	c.mu.undos.isFresh = false
+	return marks.isFresh
+}
+
+// shield returns the context of a step that a cancel of ctx does not end at once. The caller must call end when the step has returned.
+func (t *try) shield(ctx context.Context) (_ context.Context, end func()) {
+	scope, cancel := client.WhileLeased(ctx)
+	if !t.retry.RunToEnd {
+		var cut context.CancelCauseFunc
+		scope, cut = context.WithCancelCause(scope)
+		go cutAfterGrace(ctx, scope, t.queue.config.DrainTimeout, cut)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.shielded == nil {
+		t.mu.shielded = map[*call]<-chan struct{}{}
+	}
+	t.mu.shielded[t.call] = scope.Done()
+	return context.WithValue(scope, shieldKey{}, scope), func() {
 		cancel()
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.mu.runningToEnd, c)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.mu.shielded, t.call)
 	}
 }
 
-// toEndKey marks the context of a step that runs to its end. Its value is that context.
-type toEndKey struct{}
+// cutAfterGrace passes the end of ctx on to the context of a step, after a delay. It returns when the step's context has ended.
+func cutAfterGrace(ctx, step context.Context, grace time.Duration, cut context.CancelCauseFunc) {
+	select {
+	case <-step.Done():
+	case <-ctx.Done():
+		if chans.Sleep(step, grace) {
+			cut(context.Cause(ctx))
+		}
+	}
+}
 
-// isRunningToEnd reports whether ctx belongs to a step with Retry.RunToEnd whose own context has not ended.
-func isRunningToEnd(ctx context.Context) bool {
-	step, ok := ctx.Value(toEndKey{}).(context.Context)
+// shieldKey marks the context of a shielded step. Its value is that context.
+type shieldKey struct{}
+
+// isShielded reports whether ctx belongs to a shielded step whose own context has not ended.
+func isShielded(ctx context.Context) bool {
+	step, ok := ctx.Value(shieldKey{}).(context.Context)
 	return ok && step.Err() == nil
 }
 
-// ignoresLostLease reports whether a call inside a step with Retry.RunToEnd must ignore err, and continue without its note. The queue
-// refuses all notes of a job that is cancelled or replaced, and that error would end the step.
+// ignoresLostLease reports whether a call inside a shielded step must ignore err, and continue without its note. The queue refuses all
+// notes of a job that is cancelled or replaced, and that error would end the step.
 func ignoresLostLease(ctx context.Context, err error) bool {
-	return errors.Is(err, stream.ErrLeaseLost) && isRunningToEnd(ctx)
+	return errors.Is(err, stream.ErrLeaseLost) && isShielded(ctx)
 }
 
-// awaitStepsThatRunToEnd waits for the running steps with Retry.RunToEnd. That keeps the job's lease if the handler has returned or
-// panicked without waiting for its goroutines.
-func (a *attempt) awaitStepsThatRunToEnd() {
+// awaitShieldedSteps waits for the shielded steps that are running. That keeps the job's lease if the handler has returned or panicked
+// without waiting for its goroutines.
+func (a *attempt) awaitShieldedSteps() {
 	a.mu.Lock()
 	var running []<-chan struct{}
-	if len(a.mu.runningToEnd) > 0 {
-		running = slices.Collect(maps.Values(a.mu.runningToEnd))
+	if len(a.mu.shielded) > 0 {
+		running = slices.Collect(maps.Values(a.mu.shielded))
 	}
 	a.mu.Unlock()
 	for _, done := range running {
@@ -67,7 +118,7 @@ func (a *attempt) awaitStepsThatRunToEnd() {
 // which the queue has refused the step's note, or the cause of the end of its context.
 func (c *call) warnIfUndosFollow(why error) {
 	c.mu.Lock()
-	hasUndos := c.mu.hasUndos
+	hasUndos := c.mu.undos.hasAny
 	c.mu.Unlock()
 	// The queue refuses the notes of a replaced job like those of a lost lease, but only the latter cancels the handler's context.
 	isReplaced := errors.Is(why, stream.ErrLeaseLost) && c.ctx.Err() != context.Canceled

@@ -21,12 +21,16 @@ const (
 // A booking takes several leases, so a worker learns of a cancel meanwhile and has to renew the lease after that.
 var bookings = job.Config{Workers: 4, Queue: stream.QueueConfig{Lease: 3 * time.Second}}
 
-// book calls a vendor, which gets the booking even if the caller gives up.
 func (r *rig) book(ctx ctxType, retry job.Retry) error {
-	return cmp.Or(r.undo(ctx, "release", "release"), r.branch("book", retry, func(ctx ctxType, calls int) error {
+	return cmp.Or(r.undo(ctx, "release", "release"), r.callVendor(retry)(ctx))
+}
+
+// callVendor returns a step whose vendor gets the booking even if the caller gives up.
+func (r *rig) callVendor(retry job.Retry) func(ctxType) error {
+	return r.branch("book", retry, func(ctx ctxType, calls int) error {
 		time.AfterFunc(bookingTime-time.Millisecond, func() { r.record("booked") })
 		return takes(bookingTime)(ctx, calls)
-	})(ctx))
+	})
 }
 
 // runTrip has the job "trip" run for a second.
@@ -50,8 +54,7 @@ func (r *rig) replaceTrip() {
 }
 
 // (G28)
-func TestUndoWaitsForAStepThatRunsToItsEnd(t *testing.T) {
-	toEnd := job.Retry{MaxAttempts: 1, RunToEnd: true}
+func TestUndoWaitsForItsStep(t *testing.T) {
 	for name, play := range map[string]func(r *rig, book func(ctxType) error){
 		"cancel": func(r *rig, book func(ctxType) error) {
 			r.runTrip(book)
@@ -80,6 +83,28 @@ func TestUndoWaitsForAStepThatRunsToItsEnd(t *testing.T) {
 			})
 			r.cancelTree("trip", 1)
 		},
+		"beside a step of the handler": func(r *rig, _ func(ctxType) error) {
+			r.runTrip(func(ctx ctxType) error {
+				branch := make(chan error)
+				go func() {
+					err := r.undo(ctx, "release", "release")
+					time.Sleep(200 * time.Millisecond)
+					branch <- cmp.Or(err, r.callVendor(job.Retry{})(ctx))
+				}()
+				time.Sleep(100 * time.Millisecond)
+				return cmp.Or(errOf(job.Try(ctx, "quote", job.Retry{}, func(ctxType) (int, error) { return 0, nil })), <-branch)
+			})
+			r.cancelTree("trip", 1)
+		},
+		"in a replay": func(r *rig, _ func(ctxType) error) {
+			r.runTrip(func(ctx ctxType) error {
+				if err := cmp.Or(r.undo(ctx, "release", "release"), job.Sleep(ctx, "think", 100*time.Millisecond)); err != nil {
+					return err
+				}
+				return r.callVendor(job.Retry{})(ctx)
+			})
+			r.cancelTree("trip", 1)
+		},
 		"stop": func(r *rig, book func(ctxType) error) {
 			r.runTrip(book)
 			r.cancelTree("trip", 1)
@@ -92,10 +117,45 @@ func TestUndoWaitsForAStepThatRunsToItsEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, bookings, func(r *rig) {
-				play(r, func(ctx ctxType) error { return r.book(ctx, toEnd) })
+				play(r, func(ctx ctxType) error { return r.book(ctx, job.Retry{}) })
 				kit.Advance(30 * time.Second)
 				r.wantEvents("book booked <release release>")
 				r.wantLog(0, undoAfterCut)
+			})
+		})
+	}
+}
+
+// A worker learns of the cancel when it renews its lease.
+func TestWhenAStepSeesACancel(t *testing.T) {
+	for name, c := range map[string]struct {
+		before func(r *rig, ctx ctxType) error
+		retry  job.Retry
+		after  time.Duration
+	}{
+		"without an undo": {before: func(*rig, ctxType) error { return nil }},
+		"after an undo":   {before: func(r *rig, ctx ctxType) error { return r.undo(ctx, "release", "a") }, after: 30 * time.Second},
+		"after the replayed step of an undo": {before: func(r *rig, ctx ctxType) error {
+			return cmp.Or(r.undo(ctx, "release", "a"), errOf(r.step(ctx, "book")), job.Sleep(ctx, "think", 100*time.Millisecond))
+		}},
+		"RunToEnd": {func(r *rig, ctx ctxType) error { return r.undo(ctx, "release", "a") }, job.Retry{RunToEnd: true}, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, bookings, func(r *rig) {
+				ended := make(chan time.Time, 1)
+				r.runTrip(func(ctx ctxType) error {
+					if err := c.before(r, ctx); err != nil {
+						return err
+					}
+					return r.branch("slow", c.retry, func(ctx ctxType, calls int) error {
+						defer func() { ended <- time.Now() }()
+						return takes(time.Minute+time.Second)(ctx, calls)
+					})(ctx)
+				})
+				r.cancel(stream.JobFilter{ID: "trip"}, 1)
+				cancelled := time.Now()
+				kit.Eq(r, "time until the step has ended", (<-ended).Sub(cancelled).Round(10*time.Second), c.after)
+				kit.Advance(5 * time.Second)
 			})
 		})
 	}
@@ -113,10 +173,12 @@ func TestStepThatRunsToItsEndOutlastsItsOwnCalls(t *testing.T) {
 		beside := func(ctx ctxType) error {
 			return errOf(job.Try(ctx, "beside", job.Retry{}, func(ctx ctxType) (int, error) { return 0, takes(time.Hour)(ctx, 0) }))
 		}
-		r.runTrip(func(ctx ctxType) error { return cmp.Or(r.undo(ctx, "release", "release"), inGroup(ctx, book, beside)) })
+		r.runTrip(func(ctx ctxType) error {
+			return cmp.Or(r.undo(ctx, "release", "release"), errOf(r.step(ctx, "first")), inGroup(ctx, book, beside))
+		})
 		r.cancel(stream.JobFilter{ID: "trip"}, 1)
 		kit.Advance(30 * time.Second)
-		r.wantEvents("book submit confirm booked <release release>")
+		r.wantEvents("first book submit confirm booked <release release>")
 	})
 }
 
@@ -149,7 +211,7 @@ func TestUndoAfterACutIsLogged(t *testing.T) {
 		end    func(r *rig)
 		says   string
 	}{
-		"cancel":                 {end: cancel, says: "step=book"},
+		"cancel":                 {limits: func(c *stream.QueueConfig) { c.DrainTimeout = time.Second }, end: cancel, says: "step=book"},
 		"timeout after a cancel": {retry: timeout, end: cancel, says: "step=book"},
 		"timeout when replaced":  {retry: timeout, end: (*rig).replaceTrip, says: "step=book"},
 		"timeout before a cancel": {retry: timeout, says: "step=book", end: func(r *rig) {

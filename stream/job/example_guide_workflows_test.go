@@ -207,7 +207,7 @@ func (a guideAgency) handleTrip(q *job.Queue) {
 			if err := job.Undo(ctx, "release-"+item, release); err != nil {
 				return err
 			}
-			_, err = job.Try(ctx, item, job.Retry{MaxAttempts: 3, RunToEnd: true}, func(ctx context.Context) (string, error) {
+			_, err = job.Try(ctx, item, job.Retry{MaxAttempts: 3}, func(ctx context.Context) (string, error) {
 				return book(ctx, item, token)
 			})
 			if _, failed := errors.AsType[*job.StepError](err); failed {
@@ -316,7 +316,7 @@ func (r *rig) handleCart(q *job.Queue) {
 		if err := job.Undo(ctx, name, kit.Must(Release.Record(q, token))(r)); err != nil {
 			return err
 		}
-		return errOf(job.Try(ctx, name, job.Retry{RunToEnd: true}, func(context.Context) (int, error) {
+		return errOf(job.Try(ctx, name, job.Retry{}, func(context.Context) (int, error) {
 			reserved.Store(token, item)
 			r.record(item)
 			return 0, nil

@@ -18,7 +18,7 @@ func Progress[T any](ctx context.Context, value T) error {
 	if err != nil {
 		return err
 	}
-	if err := a.decision(); err != nil && !isRunningToEnd(ctx) {
+	if err := a.decision(); err != nil && !isShielded(ctx) {
 		a.mu.Lock()
 		stepsGoOn := a.isLettingStepsEnd() // the error could cut them short
 		a.mu.Unlock()

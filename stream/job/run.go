@@ -31,7 +31,7 @@ func (a *attempt) run(ctx context.Context, handler func(context.Context) error) 
 			panicked = recover()
 			err = a.reportCrash("the handler", panicked)
 		}
-		a.awaitStepsThatRunToEnd()
+		a.awaitShieldedSteps()
 		err = a.outcome(err, number)
 		if a.watcher != nil {
 			a.watcher.end(err)

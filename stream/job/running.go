@@ -81,7 +81,7 @@ func (c *call) leaveStep() {
 // decisionForCall returns the decision that holds for the call, or nil.
 func (c *call) decisionForCall() error {
 	decided := c.decision()
-	if decided == nil || (c.isInStepToEnd && errors.Is(decided, stream.ErrLeaseLost)) { // a cancel has cut another step
+	if decided == nil || (c.isInShieldedStep && errors.Is(decided, stream.ErrLeaseLost)) { // a cancel has cut another step
 		return nil
 	}
 	if c.isInStep = c.isInStep || usercode.CalledBy(stepFunction); c.isInStep {

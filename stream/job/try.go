@@ -27,12 +27,11 @@ type Retry struct {
 	Timeout time.Duration
 	// Backoff returns the delay after a failed call. attempt is 1 for the first call.
 	Backoff func(attempt int) time.Duration
-	// RunToEnd lets a call that has begun run to its end or its timeout before a cancel takes effect. Set it for a step that has an Undo,
-	// since the undo could otherwise run before the step has had its effect. The call's context then does not end when the job is
-	// cancelled or reaches its NotAfter, nor when the handler cancels ctx, as an errgroup does. The undos of a cancelled or replaced job
-	// wait for the call, though Cancel and Wait do not. Meanwhile Progress and the steps inside the call still work, but are not saved.
-	// No other step begins.
+	// RunToEnd lets a call that has begun ignore a cancel until it returns. By default the step that follows an Undo ignores a cancel for
+	// QueueConfig.DrainTimeout, and any other step sees it at once. Set RunToEnd if a step with an Undo can take longer than that.
 	//
+	// A cancel here is that of the job, its NotAfter, or the handler's own cancel of ctx, as in an errgroup. While a call ignores it, the
+	// undos wait, though Cancel and Wait do not. Progress and the steps inside the call still work, but a cancelled job does not save them.
 	// The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is lost.
 	RunToEnd bool
 }
@@ -85,12 +84,13 @@ func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.C
 		return value, err
 	}
 	defer c.end(&err)
+	hasShield := c.followsUndo() || r.RunToEnd
 	if c.saved != nil {
 		return valueOf[T](c)
 	}
 
 	defer c.leaveStep()
-	t := &try{call: c, retry: r}
+	t := &try{call: c, retry: r, hasShield: hasShield}
 	var result T
 	err = t.run(ctx, func(ctx context.Context) (err error) {
 		result, err = fn(ctx)
@@ -108,11 +108,13 @@ func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.C
 // try is a call of Try whose step has no value yet.
 type try struct {
 	*call
-	retry Retry
-	state callnote.Failures
+	retry     Retry
+	state     callnote.Failures
+	hasShield bool // see shield
 
-	isCutShort  bool // this call of the function may have had its effect, though it has failed
-	hasTimedOut bool // this call of the function has failed with a timeout
+	isCutShort    bool // this call of the function may have had its effect, though it has failed
+	hasTimedOut   bool // this call of the function has failed with a timeout
+	hasSeenCancel bool // the context of this call of the function has been cancelled
 }
 
 // run makes the step's next attempt, if one is due. It returns nil if fn has succeeded.
@@ -206,14 +208,15 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
 		defer cancel()
 	}
-	if t.retry.RunToEnd && !sabotage.On(sabotage.CancelCutsStep) {
+	if t.hasShield && !sabotage.On(sabotage.CancelCutsStep) {
 		var end func()
-		scope, end = t.withoutCancel(scope)
+		scope, end = t.shield(scope)
 		defer end()
 	}
 
 	hasReturned := false
 	defer func() {
+		t.hasSeenCancel = scope.Err() == context.Canceled
 		if hasReturned {
 			t.isCutShort = err != nil && (scope.Err() != nil || isTimeout(err) || errors.Is(err, stream.ErrLeaseLost))
 			return
@@ -249,7 +252,7 @@ func isTimeout(err error) bool {
 func (t *try) afterFailure(ctx context.Context, err error) error {
 	t.state.InDoubt = t.state.InDoubt || t.isCutShort
 	isLast := t.isLast(t.state.Attempts + 1)
-	hasContextEnded := ctx.Err() == context.DeadlineExceeded || (ctx.Err() != nil && !t.retry.RunToEnd)
+	hasContextEnded := ctx.Err() == context.DeadlineExceeded || (ctx.Err() != nil && (!t.hasShield || t.hasSeenCancel))
 	hasInnerCallEnded := t.decisionInStep(t.outermost()) != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
 	isCutOff := t.ctx.Err() == context.Canceled || (hasContextEnded && t.decision() != nil) || hasInnerCallEnded
 	delay, hasDelay := stream.DelayOf(err)

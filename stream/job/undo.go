@@ -16,8 +16,8 @@ import (
 // The undos begin when the handler and the cancelled children have ended, and the handler needs no code to run them.
 //
 // Call Undo before the step, since a crash may come between the step's effect and its note. The undos therefore also run if the step has
-// failed or never run. Give them the step's Token, by which they find the effect if there is one, and give the step Retry.RunToEnd. A
-// timeout or a crash can still cut the step short, which is logged. So the service that the step calls must also refuse a later request
+// failed or never run. Give them the step's Token, by which they find the effect if there is one, and note that the step sees a cancel
+// only after QueueConfig.DrainTimeout. A timeout or a crash can still cut the step short, which is logged. So the service that the step calls must also refuse a later request
 // with a token that it has undone.
 //
 //   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed after QueueConfig.KeepDead.
@@ -52,9 +52,7 @@ func Undo(ctx context.Context, name string, records ...stream.Record) (err error
 	}
 	defer c.end(&err)
 	steps := c.takeTokens()
-	c.mu.Lock()
-	c.mu.hasUndos = true
-	c.mu.Unlock()
+	c.noteUndo()
 	switch {
 	case c.isInStep:
 		return c.fail(invalid("it has to come before the step, and not inside it"))

@@ -39,7 +39,12 @@ func (es flowEvents) hasSiblingFailed(c *flowCall) bool {
 func (o *flowOracle) checkCut(j *flowJob, cut flowEvent) {
 	c := cut.call
 	isCancelled := o.mayBeStopped(j) || o.events[j].ofAttempt(cut.attempt).hasSiblingFailed(c)
-	o.require(isCancelled && !c.runsToEnd || o.isCutShort(j, cut), j, "cut: the context of %s has ended without a reason", c.name)
+	o.require(isCancelled && !c.runsToEnd && !j.hasUndoFor(c) || o.isCutShort(j, cut), j, "cut: the context of %s has ended without a reason", c.name)
+}
+
+// hasUndoFor reports whether a step follows a call of Undo. No step takes as long as DrainTimeout, so no cancel reaches such a step.
+func (j *flowJob) hasUndoFor(step *flowCall) bool {
+	return slices.ContainsFunc(j.calls, func(c *flowCall) bool { return c.verb == verbUndo && c.then == step })
 }
 
 // isRunCutShort reports whether a fault or a cancel has hit a call of a step's function.
