@@ -26,7 +26,7 @@ func postToLedger(t *testing.T, name string, cents int64) (statement string) {
 
 	e := kit.Must(stream.Open("data", nil))(t)
 	defer e.Close()
-	p := kit.Must(state.New(e, state.Config{Name: name, Dir: "cache", Strict: true, Logger: slog.New(slog.DiscardHandler)}))(t)
+	p := kit.Must(state.New(e, state.Config{Name: name, Dir: "cache", Logger: slog.New(slog.DiscardHandler)}))(t)
 	defer streamtest.Go(t, p.Run)()
 	kit.Check(t, p.Update(t.Context(), func(_ context.Context, tx *state.Tx) error {
 		a, _ := accounts.Get(tx, "ann")

@@ -39,7 +39,7 @@ var (
 
 // newProcessor returns a processor that is ready to run. Its state is in memory; for more sessions than fit there, set Config.Dir.
 func newProcessor(c stream.Client, zone *time.Location) (*state.Processor, error) {
-	p, err := state.New(c, state.Config{Name: "accesslog", Strict: true})
+	p, err := state.New(c, state.Config{Name: "accesslog"})
 	if err != nil {
 		return nil, err
 	}

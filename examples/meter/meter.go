@@ -41,7 +41,6 @@ var (
 
 // newMeter returns a processor that is ready to run. The key of an event is its customer, so each customer has one shard.
 func newMeter(c stream.Client, config state.Config, shards int) (*state.Shards, error) {
-	config.Strict = true
 	return state.NewShards(c, config, shards, func(p *state.Processor) {
 		Plans.Follow(p)
 		Events.Handle(p, count)

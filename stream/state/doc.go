@@ -5,7 +5,7 @@
 // so each record takes effect once, whatever crashes. Other goroutines read with [Processor.View], and write with [Processor.Update].
 //
 // A [Join] pairs the values of two streams. All these types only declare names and codecs. Declare them as package-level variables,
-// and use them with any processor. Set [Config.Strict] in every new program.
+// and use them with any processor.
 //
 // # Failures
 //
@@ -28,16 +28,20 @@
 // # Time
 //
 // A processor has one clock, which its records advance and which never goes back. A record moves the clock to the earliest of three
-// times: its event time ([Input.Time]), its Timestamp and the wall clock. Partitions are merged in the order of that value. When no
-// record comes, the clock advances by itself: see [Config.Idle]. Windows close, timers fire and keys expire in the order of their times,
-// before the record that moves the clock past them is handled. Times are whole milliseconds.
+// times: its event time ([Input.Time]), its Timestamp and the wall clock. Partitions are merged in the order of that value, then of the
+// Timestamp, and then of the calls of Input.Handle. When no record comes, the clock advances by itself: see [Config.Idle]. Windows close,
+// timers fire and keys expire in the order of their times, before the record that moves the clock past them is handled. Times are whole
+// milliseconds.
+//
+// A tombstone has no time, and does not move the clock. It keeps its order in its partition, but not always against timers and other
+// partitions. The same goes for a record whose Input.Time is zero, once its partition has had a record with a time.
 //
 // [Input.MaxDelay] holds the clock for a source that lags, and [Processor.Drain] closes the last windows of a file. See [the guide to time].
 //
 // The rows of a sorted file may arrive in any number of partitions. Before a record that is over 5 s old makes something due, the
 // processor gives the batches of the empty partitions half a second, and up to 5 s while they keep coming. A call of Wait cuts that
-// short, so flush first. Live traffic with a steady delay does not wait. With Strict, a backlog can take up to half a second longer
-// after a start, in case an import is under way.
+// short, so flush first. Live traffic with a steady delay does not wait. A backlog can take up to half a second longer after a
+// start, in case an import is under way.
 //
 // # Wrong clocks
 //
@@ -54,9 +58,8 @@
 //
 // # Instances without handlers
 //
-// A script can use a service's Name without any handler, to call Update or Erase. It leaves the clock alone, and with Strict also the
-// keys that expire by it. Without Strict it goes by the wall clock: it does not see such keys, and deletes them unless the service has
-// unread records. A timer that it sets fires by the service's clock, so it is late if that clock is behind.
+// A script can use a service's Name without any handler, to call Update or Erase. It leaves the clock alone, and with it the keys that
+// expire by that clock. A timer that it sets fires by the service's clock, so it is late if that clock is behind.
 //
 // # Where the state is
 //

@@ -121,7 +121,6 @@ func TestGuideUnpaidOrders(t *testing.T) {
 				streamtest.ProduceRecords(r, r.eng, topic, stream.Record{Key: []byte(strconv.Itoa(id)), Value: fmt.Appendf(nil, `{"Cents":%d}`, id)})
 			}
 		}
-		r.config.Strict = true
 		p := r.start(watchOrders)
 		send("payments", 1)
 		time.Sleep(time.Second)
@@ -144,7 +143,6 @@ func TestGuideUnpaidOrders(t *testing.T) {
 // No paid order is reported while the relay of the payments is down for an hour.
 func TestGuidePaymentsThatLag(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		r.start(watchOrders)
 		var unsent []stream.Record
 		for minute := range 121 {
@@ -179,7 +177,7 @@ func sendMinute(ctx context.Context, tx *state.Tx, minute state.Windowed[int]) e
 // The second processor of a chain has whole hours, although the first is down for two.
 func TestGuideChain(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Name, r.config.Strict = "second", true
+		r.config.Name = "second"
 		second := r.start(func(p *state.Processor) {
 			MinutesIn.Handle(p, func(_ ctxType, tx *state.Tx, m state.Record[int]) error {
 				hourly.Add(tx, m.Key, m.Time, func(n *int64) { *n += int64(m.Value) })

@@ -42,7 +42,6 @@ func rateAds(p *state.Processor) {
 // A pair is reported at once, and an ad without a sale when its hour is over, also without further input.
 func TestGuideJoin(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		p := r.start(rateAds).Processor
 		kit.Must(Ads.Send(r.Context(), p, "ann", Ad{"tea"}))(r)
 		kit.Must(Ads.Send(r.Context(), p, "bob", Ad{"tea"}))(r)

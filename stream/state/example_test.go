@@ -35,7 +35,7 @@ func Example() {
 	sales := state.Input[int]{Topic: "sales"}
 	sold := state.Table[int]{Name: "sold"}
 
-	p, err := state.New(eng, state.Config{Name: "shop", Dir: dir + "/cache", Strict: true})
+	p, err := state.New(eng, state.Config{Name: "shop", Dir: dir + "/cache"})
 	check(err)
 	sales.Handle(p, func(ctx context.Context, tx *state.Tx, r state.Record[int]) error {
 		before, _ := sold.Get(tx, r.Key)

@@ -100,6 +100,15 @@ func TestExportOfFormat1(t *testing.T) {
 	})
 }
 
+// Like the sample of format 1, this one must never change.
+func TestExportOfFormat3(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		sample := string(kit.Must(os.ReadFile("testdata/export-3.jsonl"))(r))
+		r.mustImport(sample, state.ImportOptions{})
+		kit.Eq(r, "the next export", bodyOf(r.export()), bodyOf(sample))
+	})
+}
+
 // An export beside a busy owner is one committed instant, whether it comes from the owner's cache or from the log.
 func TestExportIsOneInstant(t *testing.T) {
 	everywhere(t, func(r *rig) {

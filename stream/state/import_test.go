@@ -359,7 +359,7 @@ func TestImportOfBadFiles(t *testing.T) {
 		r.wantRefused(bodyOf(file), force, stream.ErrInvalidRecord, "line 1: an export begins")
 		r.wantRefused("\n", state.ImportOptions{Table: "t"}, stream.ErrInvalidRecord, "empty")
 		r.wantRefused(file, state.ImportOptions{Table: "t"}, stream.ErrInvalidRecord, "line 1: it belongs to an export")
-		r.wantRefused(`{"runnel_export":3,"shards":4}`, force, stream.ErrUnsupported, "format 3")
+		r.wantRefused(`{"runnel_export":4,"shards":4}`, force, stream.ErrUnsupported, "format 4")
 		_, err := state.Import(r.Context(), r.client, "p", io.MultiReader(strings.NewReader(file[:300]), brokenFile{}), force)
 		kit.Is(r, err, errBroken)
 		for length := range len(file) - 1 {

@@ -36,7 +36,6 @@ func printPair(_ ctxType, tx *state.Tx, j numberPair) error {
 // startJoin runs a join whose left values are the positive events, and whose right values are the negative ones. A 0 only moves the
 // clock. The program ignores the errors of Add.
 func (r *rig) startJoin(j numberJoin, fn func(ctxType, *state.Tx, numberPair) error) *instance {
-	r.config.Strict = true
 	r.config.Idle = -1
 	return r.start(func(p *state.Processor) {
 		left, right := j.Handle(p, fn)

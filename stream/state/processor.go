@@ -60,14 +60,8 @@ type Config struct {
 	// Logger gets failures, dead letters and the progress of a long load, each at most ten times a minute.
 	// Default: warnings and errors go to slog.Default.
 	Logger *slog.Logger
-	// Strict turns on three rules that every new program should have. It can be turned on for an existing state. Without it, the
-	// processor warns when it meets the first or the third case.
-	//
-	//   - Only an event's time moves the clock. A record whose Input.Time is zero is a dead letter. A tombstone has no time: it keeps
-	//     its order in its partition, but not always against timers and other partitions.
-	//   - Records of equal time go by their Timestamp, and then by the order of the calls of Input.Handle, not by their topics' names.
-	//   - Run or the first write refuses a type of which JSON would drop a field, unless the field
-	//     has the tag `json:"-"`. A value with text that is not UTF-8 fails its call as bad input.
+	// Strict makes a dead letter of each record whose Input.Time is zero, or that has neither an Input.Time nor a Timestamp. Set it
+	// if such a record is a producer's mistake. A tombstone is handled either way.
 	Strict bool
 	// ReadOnly makes the instance a reader (goka's View), which follows the state that another instance writes. It joins no group,
 	// creates and writes no topic, and calls no handler. It works on an engine with stream.Options.ReadOnly, also beside a running program.

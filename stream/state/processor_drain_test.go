@@ -89,7 +89,6 @@ func TestDrainOfAStuckProcessor(t *testing.T) {
 // P8: a drain fires all that is pending in order, once, also across a restart. Timers that it sets stay, and so do keys.
 func TestDrain(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		r.config.Strict = true
 		daily := state.Window[int64]{Name: "daily", Size: day, Grace: hourly.Grace}
 		tick := state.Timer[int64]{Name: "tick"}
 		failure := errBroken

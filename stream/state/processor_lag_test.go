@@ -39,10 +39,9 @@ func TestImportWhileRunning(t *testing.T) {
 	})
 }
 
-// P6: a strict processor may start between two batches of an import, although their Timestamps do not show that they are fresh.
+// P6: a processor may start between two batches of an import, although their Timestamps do not show that they are fresh.
 func TestStartDuringAnImport(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		r.config.Strict = true
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
 		sendBatch := func(partition int32) {
 			for minute, row := range eachMinute(10) {
@@ -59,7 +58,7 @@ func TestStartDuringAnImport(t *testing.T) {
 	})
 }
 
-// An empty partition slows neither a finished backlog, nor a caller that waits for each old record, nor live traffic.
+// An empty partition costs a finished backlog one moment, a caller that waits for an old record a glance, and live traffic nothing.
 func TestOnlyImportsWait(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		within := func(what string, limit time.Duration, work func()) {
@@ -72,8 +71,8 @@ func TestOnlyImportsWait(t *testing.T) {
 		r.fill(0, 5000, 5000, 0)
 		kit.Advance(time.Second)
 		p := r.start(windowing(minutely))
-		within("the backlog", 50*time.Millisecond, func() { kit.Check(r, p.CatchUp(r.Context())) })
-		within("two old records", 10*time.Millisecond, func() {
+		within("the backlog", 550*time.Millisecond, func() { kit.Check(r, p.CatchUp(r.Context())) })
+		within("two old records", 50*time.Millisecond, func() {
 			r.sendAt("a", 1, atMinute(65))
 			kit.Check(r, p.Wait(r.Context(), r.sendAt("b", 1, atMinute(70))))
 		})

@@ -259,12 +259,11 @@ func TestInputWithAddedPartitions(t *testing.T) {
 	})
 }
 
-// A handler that a stop interrupts runs again. With Strict it does so however it words its rejection.
+// A handler that a stop interrupts runs again, however it words its rejection.
 func TestStopMakesNoDeadLetter(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		r.sendAt("a", 1, epoch)
-		for i, reason := range []error{context.Canceled, errors.New("rpc: context canceled"), errors.New("the query was aborted")} {
-			r.config.Strict = i == 2
+		for _, reason := range []error{context.Canceled, errors.New("rpc: context canceled"), errors.New("the query was aborted")} {
 			entered := make(chan struct{})
 			p := r.start(func(p *state.Processor) {
 				events.Handle(p, func(ctx ctxType, _ *state.Tx, _ record) error {
@@ -280,21 +279,5 @@ func TestStopMakesNoDeadLetter(t *testing.T) {
 		r.settle()
 		p.wantSums("a:1")
 		kit.Eq(r, "dead letters", len(r.read("p.dead")), 0)
-	})
-}
-
-// Without Strict, a handler can stop the program at a bad record, and the next run goes on behind it.
-func TestHandlerStopsAndRejects(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		var in *instance
-		in = r.start(func(p *state.Processor) {
-			events.Handle(p, func(ctxType, *state.Tx, record) error {
-				in.cancel()
-				return stream.Reject(errBroken)
-			})
-		})
-		r.send("a", 1)
-		kit.Is(r, in.wait(), context.Canceled)
-		kit.Eq(r, "dead letters", len(r.read("p.dead")), 1)
 	})
 }

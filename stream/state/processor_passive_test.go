@@ -2,12 +2,10 @@ package state_test
 
 import (
 	"context"
-	"maps"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -16,21 +14,17 @@ func script(*state.Processor) {}
 
 var recent = state.Table[int64]{Name: "recent", Keep: 3 * time.Minute}
 
-// runScript runs a script that puts a key, and waits until that has expired. isKept says whether the state should still have it.
-func (r *rig) runScript(isKept bool) {
+// runScript runs a script that puts a key, and waits until that has expired.
+func (r *rig) runScript() {
 	r.Helper()
 	s := r.start(script)
 	defer s.stop()
 	s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
 	s.wantTable(recent, "a:1")
-	keys := r.metrics().Keys
 	kit.Advance(4 * time.Minute)
-	s.wantTable(recent, "")
-	s.mustUpdate(func(tx *state.Tx) { kit.Eq(r, "keys", len(maps.Collect(recent.Scan(tx, state.Range{}))), 0) })
-	kit.Eq(r, "the key is kept", r.metrics().Keys == keys, isKept)
 }
 
-// P5: a script leaves the clock and the keys alone while the service is down with a backlog, and also makes no later record late.
+// P5: a script leaves the clock alone while the service is down with a backlog, and also makes no later record late.
 func TestScriptWhileTheServiceIsDown(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		records := eachMinute(360)
@@ -40,29 +34,24 @@ func TestScriptWhileTheServiceIsDown(t *testing.T) {
 			kit.Eq(r, "the clock is yesterday's", r.metrics().Clock.Before(epoch), true)
 			p.stop()
 		}
-		r.runScript(false) // before the service's first start
+		r.runScript() // before the service's first start
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[:90]...)
 		runService()
 
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[90:200]...)
-		r.runScript(true)
-		kit.Contains(r, r.log.String(), "deletes no expired keys", "events-0 offset 90 has not been handled")
+		r.runScript()
 		runService()
 
-		aborted := r.begin()
-		r.sendTo(aborted, 0, records[0])
-		kit.Check(r, aborted.Abort(r.Context()))
-		r.runScript(false)
+		r.runScript()
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records[200:]...)
 		r.start(windowing(hourly)).drain()
 		kit.Eq(r, "billed", r.billed(), 360)
 	})
 }
 
-// With Strict, a script leaves the keys for the next file.
+// P5: a script leaves the keys for the next file.
 func TestScriptAfterAnImport(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		r.config.Strict = true
+	everywhere(t, func(r *rig) {
 		r.sendAt("a", 1, yesterday)
 		p := r.start(func(p *state.Processor) {
 			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
@@ -74,6 +63,7 @@ func TestScriptAfterAnImport(t *testing.T) {
 		p.stop()
 		s := r.start(script)
 		kit.Advance(time.Hour)
+		r.settle()
 		s.wantTable(recent, "a:1")
 	})
 }
@@ -111,22 +101,6 @@ func TestEraseBeforeUnreadInput(t *testing.T) {
 		kit.Says(r, s.CatchUp(ctx), context.DeadlineExceeded, "no instance with inputs")
 		kit.Check(r, s.Erase(r.Context(), "ann"))
 		kit.Contains(r, r.log.String(), "Erase may overtake unread input", "events-0 offset 1")
-	})
-}
-
-// A program that has dropped its input expires keys once the topic is gone. After a move, the group's offset says what is unread.
-func TestScriptWhoseInputHasChanged(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		r.sendMany(5, 1)
-		p := r.start(summing)
-		r.settle()
-		p.stop()
-		kit.Check(r, r.eng.Admin().DeleteTopic(r.Context(), events.Topic))
-		r.runScript(false)
-		r.sendMany(2, 1)
-		r.runScript(true)
-		kit.Check(r, r.eng.Admin().SetOffsets(r.Context(), "p", stream.Offsets{{Topic: events.Topic}: {Offset: 2}}))
-		r.runScript(false)
 	})
 }
 

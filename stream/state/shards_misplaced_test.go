@@ -88,7 +88,6 @@ func TestMisplacedRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onEngine(t, func(r *rig) {
-				r.config.Strict = true
 				c.input.Topic = events.Topic
 				m := r.startShards(2, func(p *state.Processor) { c.input.Handle(p, addToSum) })
 				r.sendTo(nil, int32(1-slices.Index(m.All(), m.For(wrongKey))), c.record)

@@ -73,7 +73,6 @@ func (r *rig) runToEnd(shards int) {
 // A processor that grows to 4 and to 8 shards gives the results of one that never does. A reader follows it throughout.
 func TestSplitKeepsResults(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		r.config.Strict = true
 		reader := r.startReader(script)
 		r.config.Dir = r.TempDir()
 		r.sendNumbers(10)

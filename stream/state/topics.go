@@ -18,8 +18,8 @@ import (
 type Input[V any] struct {
 	Topic string
 	// Time returns when the event in a value has happened (Kafka's TimestampExtractor); nil: the record's Timestamp. A zero result
-	// makes a dead letter with Config.Strict, and otherwise stands for the Timestamp. A record whose time is over an hour after the
-	// wall clock, or after its Timestamp if it has one, is a dead letter too.
+	// stands for the Timestamp too, but moves the clock only until the partition has had a record with a time; see also Config.Strict.
+	// A record whose time is over an hour after the wall clock, or after its Timestamp if it has one, is a dead letter.
 	Time func(value V) time.Time
 	// Codec decodes the values; nil: JSON. A record for which it or Time fails or panics is a dead letter. But if this or any other
 	// codec of a processor returns an error of stream.RetryAfter, all input waits for that delay, at least 100 ms, and no attempt is used.
@@ -54,8 +54,7 @@ type Record[V any] struct {
 }
 
 // Handle says what to do with each record. Call it before Run, once for a topic. The context of fn ends when the instance stops, or is no
-// longer the owner. If fn then fails, the record is handled again later. That includes a stream.Reject of the context's error,
-// and with Config.Strict of any error.
+// longer the owner. If fn then fails, even with a stream.Reject, the record is handled again later.
 func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r Record[V]) error) {
 	if fn == nil {
 		p.inner.Refuse(fault.Invalid("the handler of input %q is nil", in.Topic))

@@ -102,7 +102,7 @@ func TestProcessorOnACluster(t *testing.T) {
 func TestProcessorInputs(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		h := localPage(eng, nil)
-		p := kit.Must(state.New(eng, state.Config{Name: "shop", Strict: true}))(t)
+		p := kit.Must(state.New(eng, state.Config{Name: "shop"}))(t)
 		hours := state.Window[int]{Name: "hours", Size: time.Hour}
 		hours.Handle(p, nil)
 		for _, in := range []state.Input[int]{{Topic: "orders"}, {Topic: "payments", MaxDelay: time.Hour}, {Topic: "refunds"}} {

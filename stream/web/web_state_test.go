@@ -43,7 +43,7 @@ var (
 
 // runShop starts a processor with a collection of each kind, which rejects the item "bad". It returns once that has caught up.
 func runShop(t testing.TB, c stream.Client) (p *state.Processor, stop func()) {
-	p = kit.Must(state.New(c, state.Config{Name: "shop", Address: "till-1", Strict: true, Logger: slog.New(slog.DiscardHandler)}))(t)
+	p = kit.Must(state.New(c, state.Config{Name: "shop", Address: "till-1", Logger: slog.New(slog.DiscardHandler)}))(t)
 	hours.Handle(p, nil)
 	join := state.Join[string, string]{Name: "paid", Within: time.Hour, UnpairedLeft: true}
 	unpaid, _ := join.Handle(p, func(context.Context, *state.Tx, state.Joined[string, string]) error { return nil })

@@ -32,11 +32,13 @@ type timeOracle struct {
 func plainResults(plan *timePlan, rows []timeRow) (lines []string) {
 	byKey := map[string][]timeRow{}
 	for _, row := range rows {
-		switch row.kind {
-		case timeIsTombstone:
+		switch {
+		case row.kind == timeIsTombstone:
 			lines = append(lines, timeLine(row.key, "tombstone"))
-		case timeIsEmpty:
+		case row.kind == timeIsEmpty && plan.isStrict:
 			lines = append(lines, timeLine(row.key, "dead", "{}"))
+		case row.kind == timeIsEmpty:
+			lines = append(lines, timeLine(row.key, "no time"))
 		default:
 			byKey[row.key] = append(byKey[row.key], row)
 		}

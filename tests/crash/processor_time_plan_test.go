@@ -62,6 +62,8 @@ var (
 )
 
 type timePlan struct {
+	isStrict bool // state.Config.Strict
+
 	feed         timeFeed
 	parts        []timePart
 	inputs       [2]timeInput
@@ -226,6 +228,19 @@ func (p *timePlan) drawRows(r *rand.Rand, place timePlacement) []timeRow {
 		row.timestamp = p.timestampOf(*row)
 	}
 	return rows
+}
+
+// beginsEmpty reports whether a partition has an empty row before its first event. Only Strict keeps such a row from moving the clock.
+func beginsEmpty(rows []timeRow) bool {
+	hasEvent := map[[2]int]bool{}
+	for _, row := range rows {
+		partition := [2]int{row.Input, row.partition}
+		if row.kind == timeIsEmpty && !hasEvent[partition] {
+			return true
+		}
+		hasEvent[partition] = hasEvent[partition] || row.kind == timeIsEvent
+	}
+	return false
 }
 
 // drawEvents returns orders and their payments. Many payments have the time of their order, or are right at its deadline.

@@ -69,6 +69,9 @@ func (p *timeProgram) register(proc *state.Processor) {
 		if r.IsTombstone {
 			return p.report(ctx, tx, r.Key, "tombstone")
 		}
+		if r.Value.At.IsZero() {
+			return p.report(ctx, tx, r.Key, "no time")
+		}
 		for _, handler := range handlers {
 			if err := handler(ctx, tx, r.Key, r.Value); err != nil {
 				return err

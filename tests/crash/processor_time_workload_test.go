@@ -19,7 +19,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// With Strict, disorder within Grace and lag within MaxDelay, no record is late, and the windows, joins and deadlines after Drain equal a
+// With disorder within Grace and lag within MaxDelay, no record is late, and the windows, joins and deadlines after Drain equal a
 // plain computation over the whole input: whatever the timing, the partitions, the names of the topics, the kills and the outages. (P9)
 func TestEventTimeAsAModel(t *testing.T) {
 	first := kit.SeedOr(1) // the step models of .ci/run -long tries new ones
@@ -70,6 +70,7 @@ func newTimeOperator(t *testing.T, r *rand.Rand, plan *timePlan, place timePlace
 
 func (op *timeOperator) play(seed uint64) {
 	t, r, plan := op.T, op.r, op.plan
+	plan.isStrict = beginsEmpty(op.source.rows) || seed%3 == 0
 	op.deploy = op.programOf
 	op.eng = op.newEngine()
 	ctx, stopSource := context.WithTimeout(t.Context(), procPatience)
@@ -121,7 +122,7 @@ func (op *timeOperator) createTopics() {
 }
 
 func (op *timeOperator) programOf(slot int) (state.Config, func(*state.Processor)) {
-	config := state.Config{Name: procName, Strict: true, Idle: op.plan.idle}
+	config := state.Config{Name: procName, Strict: op.plan.isStrict, Idle: op.plan.idle}
 	switch op.roles[slot] {
 	case timeScript:
 		return state.Config{Name: procName, Partitioner: op.partitioner()}, func(*state.Processor) {}

@@ -72,7 +72,7 @@ func joinOnRunnel(t *testing.T, tr joinTrial) (results []joinResult, late int) {
 
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, output.Topic, 1)
-		p := kit.Must(state.New(eng, state.Config{Name: "p", Strict: true, Idle: -1, Logger: slog.New(slog.DiscardHandler)}))(t)
+		p := kit.Must(state.New(eng, state.Config{Name: "p", Idle: -1, Logger: slog.New(slog.DiscardHandler)}))(t)
 		left, right := numbers.Handle(p, func(_ context.Context, tx *state.Tx, j state.Joined[int, int]) error {
 			next, _ := handled.Get(tx, "count")
 			result := joinResult{next, j.Key, -1, -1}

@@ -80,7 +80,7 @@ func count(ctx context.Context, tx *state.Tx, r state.Record[int]) error {
 
 // Office counts the passages on the cluster until ctx ends, and prints each turnstile's total every five seconds.
 func Office(ctx context.Context, c stream.Client, out io.Writer) error {
-	p, err := state.New(c, state.Config{Name: "office", Strict: true})
+	p, err := state.New(c, state.Config{Name: "office"})
 	if err != nil {
 		return err
 	}

@@ -187,9 +187,9 @@ const (
 
 // The switches of a processor's time.
 const (
-	// TimelessMovesClock lets a tombstone or a zero time move the clock of a strict processor to the record's Timestamp.
+	// TimelessMovesClock lets a tombstone or a zero time move the clock to the record's Timestamp.
 	TimelessMovesClock Switch = "timeless-record-moves-clock"
-	// TiesByTopic sorts the records of equal time of a strict processor by the names of their topics.
+	// TiesByTopic sorts the records of equal time by the names of their topics.
 	TiesByTopic Switch = "ties-go-by-topic"
 	// NoTimestampCounts takes Kafka's "no timestamp" for a time in 1969.
 	NoTimestampCounts Switch = "no-timestamp-is-1969"

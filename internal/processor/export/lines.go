@@ -11,13 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// The versions of the form. A reader refuses unknown fields, so a file that has a new one needs a new version.
-const (
-	firstFormat = 1
-	shardFormat = 2
-	// Format is the highest that this release reads.
-	Format = shardFormat
-)
+// Format is the version of the form that this release writes, and the highest that it reads. A reader refuses unknown fields, so a
+// new field needs a new version.
+const Format = 3
 
 // Header is the first line, and the first of each further shard. It says at which checkpoint the export was made.
 type Header struct {
@@ -61,6 +57,7 @@ type positionLine struct {
 	Offset    *int64  `json:"offset"`
 	TopicID   string  `json:"topic_id,omitzero"`
 	Newest    instant `json:"newest,omitzero"`
+	HasTimes  bool    `json:"has_times,omitzero"`
 }
 
 type shapeLine struct {

@@ -112,7 +112,7 @@ func (l *Line) parsePosition(object []byte) error {
 	}
 	l.Position = &look.Position{
 		TopicPartition: stream.TopicPartition{Topic: line.Topic, Partition: *line.Partition},
-		Position:       form.Position{Offset: *line.Offset, TopicID: line.TopicID, Newest: line.Newest.or(0)},
+		Position:       form.Position{Offset: *line.Offset, TopicID: line.TopicID, Newest: line.Newest.or(0), HasTimes: line.HasTimes},
 	}
 	return kafka.CheckTopicName(line.Topic)
 }

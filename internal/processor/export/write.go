@@ -36,11 +36,10 @@ func writeShard(ctx context.Context, out *bufio.Writer, s *look.Snapshot, shard 
 	}
 	c := &part.Checkpoint
 	header := Header{
-		Format: firstFormat, Processor: s.Name, Number: c.Number, ID: c.ID, History: c.History, Keys: c.Digest.Keys, Sum: c.Digest.Sum,
+		Format: Format, Processor: s.Name, Number: c.Number, ID: c.ID, History: c.History, Keys: c.Digest.Keys, Sum: c.Digest.Sum,
 		Late: c.Late, Dead: c.Dead, Erasures: c.Erasures, ErasedAt: c.ErasedAt, AcceptsLoss: part.AcceptsLoss, Shard: number, RuledOut: c.RuledOut,
 	}
 	if shard.IsOfMany() {
-		header.Format = shardFormat
 		header.Shards = shard.Count
 	}
 	lines := json.NewEncoder(out)
@@ -79,7 +78,7 @@ func writePosition(lines *json.Encoder, stored cache.Pair) error {
 	if err != nil {
 		return err
 	}
-	return lines.Encode(positionLine{p.Topic, &p.Partition, &p.Offset, p.TopicID, instantUnless(p.Newest, 0)})
+	return lines.Encode(positionLine{p.Topic, &p.Partition, &p.Offset, p.TopicID, instantUnless(p.Newest, 0), p.HasTimes})
 }
 
 func writeShape(lines *json.Encoder, stored cache.Pair, shard *int) error {

@@ -257,6 +257,8 @@ type Position struct {
 	TopicID string `json:"topic_id"`
 	// Newest is the latest time of a record that was handled, or 0 if none is known.
 	Newest int64 `json:"newest,omitzero"`
+	// HasTimes says that a record whose Input.Time was not zero has been handled. A stored position may lack it.
+	HasTimes bool `json:"has_times,omitzero"`
 }
 
 // TopicID returns the text of a topic's id.
@@ -264,7 +266,7 @@ func TopicID(id [16]byte) string { return hex.EncodeToString(id[:]) }
 
 // Encode returns the position's record.
 func (p Position) Encode() []byte {
-	encoded, _ := json.Marshal(p) // it has only numbers and a string
+	encoded, _ := json.Marshal(p) // it has only plain values
 	return encoded
 }
 

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"strings"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -29,7 +27,8 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	if sabotage.On(sabotage.FailureSetAside) && failure != nil {
 		failure = stream.Reject(failure)
 	}
-	if kafka.IsRejection(failure) && !isFaultOfState(failure) && !l.isInterrupted(ctx, failure) {
+	// The end of ctx may have caused a rejection, and many clients word that in their own way. So none counts then.
+	if kafka.IsRejection(failure) && !isFaultOfState(failure) && ctx.Err() == nil {
 		failure = l.setAside(s, failure, omitsContent)
 	}
 	l.wall = l.host.Wall()
@@ -45,16 +44,6 @@ func (l *loop) attempt(ctx context.Context, s subject, now, closed int64) (isDon
 	}
 	l.failures.noteFailure(s, failure)
 	return false, nil
-}
-
-// isInterrupted reports whether the end of ctx has caused a rejection. Many clients word that in their own way, so with Strict any
-// rejection counts. Without it, a handler may end the run by itself and still reject its record.
-func (l *loop) isInterrupted(ctx context.Context, rejection error) bool {
-	if ctx.Err() == nil {
-		return false
-	}
-	return l.host.Config.Strict || fault.IsAny(rejection, ctx.Err(), context.Cause(ctx)) ||
-		strings.Contains(rejection.Error(), ctx.Err().Error())
 }
 
 var errPanic = errors.New("panic")

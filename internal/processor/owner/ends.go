@@ -65,7 +65,7 @@ func (f *fetcher) fetchEnds(ctx context.Context, step watermark.Step) (err error
 			p.fail(err)
 			continue
 		}
-		f.inputs.noteEnd(p, ends[p.tp].Offset)
+		p.growth.note(sighting{ends[p.tp].Offset, f.host.Wall()})
 		if !p.goalSince.IsZero() {
 			p.goalOffset = min(p.goalOffset, ends[p.tp].Offset)
 			p.retryAt = time.Now().Add(poll.LongestCheck)

@@ -33,7 +33,7 @@ func (g *growth) seenAt(offset, wall int64) int64 {
 	return wall
 }
 
-// findBacklog notes what the partitions have at the start. After an error, all their records count as written since.
+// findBacklog notes what the partitions have at the start. After an error, all their records count as seen when they are polled.
 func (in *inputs) findBacklog(ctx context.Context) {
 	if len(in.partitions) < 2 {
 		return
@@ -44,24 +44,5 @@ func (in *inputs) findBacklog(ctx context.Context) {
 	wall := in.host.Wall()
 	for _, p := range in.partitions {
 		p.growth.first = sighting{ends[p.tp].Offset, wall}
-	}
-}
-
-// noteEnd notes an end that has just been fetched.
-func (in *inputs) noteEnd(p *partition, end int64) {
-	wall := in.host.Wall()
-	if end > max(p.growth.first.end, p.growth.newer.end, p.fetched) {
-		p.merged.Topic.WrittenAt = wall
-	}
-	p.growth.note(sighting{end, wall})
-}
-
-// noteArrival notes a record that has just been polled.
-func (in *inputs) noteArrival(r *record, wall int64) {
-	g := &r.partition.growth
-	r.merged.SeenAt = g.seenAt(r.Offset, wall)
-	if r.Offset >= g.first.end || r.merged.Timestamp > wall-watermark.Moment {
-		topic := r.partition.merged.Topic
-		topic.WrittenAt = max(topic.WrittenAt, r.merged.SeenAt)
 	}
 }

@@ -28,7 +28,6 @@ type partition struct {
 	fetched     int64   // the consumer's position, as far as it is known
 	growth      growth
 	isPaused    bool
-	hasWarned   bool // of a record without a time
 
 	// goal is the end that it is being read to. goalSince is zero if there is none.
 	goal       watermark.Stamp
@@ -46,8 +45,7 @@ type partition struct {
 type inputs struct {
 	host       *host
 	merge      *watermark.Merge
-	partitions []*partition        // in the order of the merge's
-	foreign    watermark.Partition // on a passive owner, it stands for all inputs of the program that has the handlers
+	partitions []*partition // in the order of the merge's
 	byName     map[stream.TopicPartition]*partition
 	bytes      int          // of the records that wait
 	needsSweep bool         // a partition has run empty since the last sweep
@@ -57,37 +55,28 @@ type inputs struct {
 func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs {
 	in := &inputs{host: h, needsSweep: true, partitions: partitions, byName: map[stream.TopicPartition]*partition{}}
 	var merged []*watermark.Partition
-	topics := map[string]*watermark.Topic{}
 	for _, p := range partitions {
 		in.byName[p.tp] = p
 		p.fetched = p.position.Offset
-		topics[p.tp.Topic] = cmp.Or(topics[p.tp.Topic], new(watermark.Topic))
-		p.merged = watermark.Partition{
-			Topic: topics[p.tp.Topic], MaxDelay: p.input.MaxDelay.Milliseconds(), Newest: cmp.Or(p.position.Newest, form.None),
-		}
+		p.merged = watermark.Partition{MaxDelay: p.input.MaxDelay.Milliseconds(), Newest: cmp.Or(p.position.Newest, form.None)}
 		merged = append(merged, &p.merged)
 		if p.hasMoved {
 			in.moved = append(in.moved, p)
 		}
 	}
-	if clock.Role == watermark.Passive {
-		in.foreign.Topic = new(watermark.Topic)
-		merged = append(merged, &in.foreign)
-	}
 	in.merge = watermark.NewMerge(clock, merged, h.Wall())
-	in.merge.IsStrict = h.Config.Strict
 	in.merge.NoImportWait = h.Config.NoImportWait
 	return in
 }
 
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
-	r.merged.IsTimeless = r.Value == nil && in.host.Config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
+	r.merged.IsTimeless = r.Value == nil && !sabotage.On(sabotage.TimelessMovesClock)
 	if r.merged.IsTimeless && r.checkPlace(in.host) != nil { // decode finds the flaw, and skips timeless records
 		r.merged.IsTimeless = false
 	}
-	in.noteArrival(r, wall)
 	p := r.partition
+	r.merged.SeenAt = p.growth.seenAt(r.Offset, wall)
 	p.bytes += r.size()
 	in.bytes += r.size()
 	p.fetched = r.Offset + 1
@@ -124,6 +113,9 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	if p.merged.Newest != form.None {
 		p.position.Newest = p.merged.Newest
 	}
+	if r.hasOwnTime {
+		p.position.HasTimes = true
+	}
 	p.bytes -= r.size()
 	in.bytes -= r.size()
 
@@ -142,15 +134,18 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	in.showFirst(p)
 }
 
-// findEvent makes the first record with a time, from a given one on, the partition's next event, and decodes it.
+// findEvent makes the first record with a time, from a given one on, the partition's next event. It decodes the records up to that one,
+// since only its value shows that a record has no time.
 func (in *inputs) findEvent(p *partition, from *record, wall int64) {
-	for from != nil && from.merged.IsTimeless {
-		from = from.next
+	for ; from != nil; from = from.next {
+		if !from.merged.IsTimeless {
+			from.decode(in.host, wall)
+		}
+		if !from.merged.IsTimeless {
+			break
+		}
 	}
 	p.nextEvent = from
-	if from != nil {
-		from.decode(in.host, wall)
-	}
 }
 
 // showFirst tells the merge of a partition's first record. A timeless one is sorted so that it never holds back the records behind it.

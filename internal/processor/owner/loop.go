@@ -26,7 +26,6 @@ type loop struct {
 	failures *failures
 	wallWait *wallWait
 	drain    drainProgress
-	passive  passive
 
 	// feedback is the first batch in which a handler has produced to one of the processor's own inputs, since the loop last waited for
 	// the commit of such a batch. It is nil if there is none.
@@ -82,9 +81,6 @@ func (l *loop) run(ctx context.Context, needsCheckpoint bool) (err error) {
 // satisfy does one thing towards a step of FetchEnds or Wait. Ends count only if they cover what the handlers have sent to their
 // own inputs.
 func (l *loop) satisfy(ctx context.Context, need watermark.Step) error {
-	if need.Action == watermark.FetchEnds && l.term.clock.Role == watermark.Passive {
-		need = l.passive.checkInputs(ctx, l.term)
-	}
 	if need.Action != watermark.FetchEnds || l.feedback == nil {
 		return l.fetcher.fetch(ctx, need)
 	}
@@ -205,7 +201,7 @@ func (l *loop) showAwaited(indexes []int) {
 
 // findDue returns the first due key, and what the merge needs to know of it.
 func (l *loop) findDue() (tables.DueKey, watermark.Due, error) {
-	call, first, err := l.term.state.Next(!l.merge.WallStandsIn())
+	call, first, err := l.term.nextDue(!l.merge.WallStandsIn())
 	due := watermark.Due{First: first.At, Blocking: call.At, HasBegun: first.IsWith(l.lastFired)}
 	due.LacksHandler = l.merge.IsDraining() && l.term.state.MayHaveUnhandled()
 	due.Closing = l.term.state.NextClosing(l.term.clock.Closed)

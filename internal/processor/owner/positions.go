@@ -27,7 +27,7 @@ func (o *owner) findPositions(ctx context.Context) (partitions []*partition, _ e
 		}
 		partitions = append(partitions, found...)
 	}
-	if o.host.Config.Strict && !sabotage.On(sabotage.TiesByTopic) {
+	if !sabotage.On(sabotage.TiesByTopic) {
 		slices.SortStableFunc(partitions, func(a, b *partition) int { return a.input.rank - b.input.rank })
 	}
 	return partitions, nil
@@ -62,6 +62,7 @@ func (o *owner) findPositionsIn(ctx context.Context, topic stream.TopicInfo) (pa
 		position := form.Position{Offset: offset, TopicID: topicID}
 		if s.stored != nil {
 			position.Newest = s.stored.Newest
+			position.HasTimes = s.stored.HasTimes
 		}
 		isStored := s.stored != nil && *s.stored == position && s.committed != nil && s.committed.Metadata == position.Metadata() &&
 			s.committed.Offset == offset

@@ -10,7 +10,7 @@ import (
 // find its place among the others. Otherwise mayPass reports false, and the record becomes a dead letter.
 func (l *loop) mayPass(r *record, wall int64) bool {
 	if r.hasWaited {
-		r.decode(l.host, wall)
+		l.term.inputs.findEvent(r.partition, r, wall)
 		l.term.inputs.showFirst(r.partition)
 		l.term.clock.Watching = wall // the wait was no idle time
 	}

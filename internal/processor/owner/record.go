@@ -29,9 +29,10 @@ type record struct {
 	merged    watermark.Record
 	prepared  prepared
 
-	// decode sets these, and merged.At, when the record becomes the next event of its partition.
-	decoded Decoded // nil after an attempt, which may have changed the value
-	flaw    error   // why it is bad input
+	// decode sets these, and merged.At, once all earlier events of its partition have been handled.
+	decoded    Decoded // nil after an attempt, which may have changed the value
+	flaw       error   // why it is bad input
+	hasOwnTime bool    // Input.Time has given it a valid time
 
 	hasWaited bool // for its flaw to pass
 }
@@ -45,7 +46,7 @@ func (r *record) size() int {
 	return size
 }
 
-// decode decodes the record, and finds its time or its flaw.
+// decode decodes the record, and finds its time, or that it is timeless, or its flaw.
 func (r *record) decode(h *host, wall int64) {
 	r.merged.At = form.None
 	at, err := r.callDecoder()
@@ -56,7 +57,8 @@ func (r *record) decode(h *host, wall int64) {
 	if r.flaw = r.checkPlace(h); r.flaw != nil {
 		return
 	}
-	if at.IsZero() {
+	hasOwnTime := !at.IsZero()
+	if !hasOwnTime {
 		if r.flaw = r.checkWithoutTime(h); r.flaw != nil {
 			return
 		}
@@ -75,23 +77,28 @@ func (r *record) decode(h *host, wall int64) {
 	default:
 		r.flaw = nil
 		r.merged.At = min(own, arrival, wall) // a producer whose clock is fast has both wrong
+		r.hasOwnTime = hasOwnTime
+		r.merged.IsTimeless = !hasOwnTime && !r.countsByTimestamp()
 	}
 }
 
-// checkWithoutTime returns an error unless the record's Timestamp may stand for its time.
+// checkWithoutTime returns the flaw that Config.Strict finds in a record without a time of its own, or nil.
 func (r *record) checkWithoutTime(h *host) error {
-	isStrict := h.Config.Strict && !sabotage.On(sabotage.TimelessMovesClock)
 	switch {
-	case isStrict && r.partition.input.HasTime:
+	case !h.Config.Strict || sabotage.On(sabotage.TimelessMovesClock):
+	case r.partition.input.HasTime:
 		return errors.New("its Input.Time is zero")
-	case isStrict && r.merged.Timestamp == kafka.NoTimestamp:
+	case r.merged.Timestamp == kafka.NoTimestamp:
 		return errors.New("it has no Timestamp, and its input has no Time")
-	case (r.partition.input.HasTime || r.Value == nil) && !r.partition.hasWarned:
-		r.partition.hasWarned = true
-		h.WarnOnce("no time in "+r.Topic, "a tombstone or a record with a zero Input.Time moves the clock to its Timestamp, which can "+
-			"make other records late; set Config.Strict", "record", r.String())
 	}
 	return nil
+}
+
+// countsByTimestamp reports whether a record without a time of its own moves the clock to its Timestamp. Among records that have their
+// own times it must not, since the Timestamps of a backfill are far ahead of those.
+func (r *record) countsByTimestamp() bool {
+	isAmongTimes := r.partition.input.HasTime && r.partition.position.HasTimes
+	return (!isAmongTimes && r.merged.Timestamp != kafka.NoTimestamp) || sabotage.On(sabotage.TimelessMovesClock)
 }
 
 // callDecoder decodes the record, and returns its own time. It treats a panic as bad input, because the same bytes would cause it again.

@@ -151,6 +151,14 @@ func (t *term) restartIdle() {
 	t.clock.Watching = t.host.Wall()
 }
 
+// nextDue is tables.State.Next, but nothing falls due for a passive owner. It needs mu.
+func (t *term) nextDue(withWindows bool) (call, first tables.DueKey, _ error) {
+	if t.clock.Role == watermark.Passive {
+		return tables.DueKey{At: form.Never}, tables.DueKey{At: form.Never}, nil
+	}
+	return t.state.Next(withWindows)
+}
+
 var errSomethingDue = errors.New("a window, a timer or a key's expiry is due")
 
 // Settle waits for the commit of all calls so far. It returns an error if something is due, or will be once the owner has seen Idle pass.
@@ -159,7 +167,7 @@ func (t *term) Settle(ctx context.Context) error {
 		return err
 	}
 	reach := t.inputs.merge.SettlesAt(t.host.Wall())
-	_, first, err := t.state.Next(!t.clock.AwaitsFirstRecord())
+	_, first, err := t.nextDue(!t.clock.AwaitsFirstRecord())
 	isUnannounced := t.checkpoint.Number == 0 || (len(t.inputs.moved) > 0 && !t.open.hasWork)
 	b := t.newestBatch()
 	t.unlock()

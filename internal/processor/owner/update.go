@@ -105,7 +105,6 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	now, closed := t.clock.ForUpdate(t.host.Wall())
 	c := t.beginCall(now, closed)
 	defer c.end()
-	c.Reading.HidesExpired = HidesExpired(t.host.Host, t.program.Outline().HasHandlers())
 	t.watch.start()
 	defer t.watch.stop()
 	t.watch.enter(anUpdate{})

@@ -17,8 +17,6 @@ type Reading struct {
 	wall    int64 // 0 until wallClock is called
 	err     error
 	isEnded bool
-	// HidesExpired treats all keys with a Keep as if they expired by the wall clock.
-	HidesExpired bool
 }
 
 // source is what a Reading reads. All calls of a State share one.
@@ -102,7 +100,7 @@ func (r *Reading) Get(kind form.Kind, name, key string) (form.Entry, bool) {
 		return form.Entry{}, false
 	}
 	entry, ok := r.entry(r.key(kind, name, key))
-	return entry, ok && !r.hasExpired(kind, entry)
+	return entry, ok && !r.hasExpired(entry)
 }
 
 // key returns the stored form of a key. In a call, the workspace interns it.
@@ -114,10 +112,7 @@ func (r *Reading) key(kind form.Kind, name, key string) string {
 }
 
 // hasExpired reports whether an entry only waits to be deleted.
-func (r *Reading) hasExpired(kind form.Kind, e form.Entry) bool {
-	isByWall := e.IsByWall || (r.HidesExpired && kind == form.KindTable && e.Due != form.Never)
-	return isByWall && e.Due <= r.wallClock()
-}
+func (r *Reading) hasExpired(e form.Entry) bool { return e.IsByWall && e.Due <= r.wallClock() }
 
 // wallClock returns the same time throughout a view or a call, so that no key vanishes between two reads.
 func (r *Reading) wallClock() int64 {
@@ -166,7 +161,7 @@ func (r *Reading) Each(kind form.Kind, name string, keys cache.Span, visit func(
 		return
 	}
 	prefix := form.Key(kind, name, "")
-	r.eachEntry(SpanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(kind, e) || visit(key[len(prefix):], e) })
+	r.eachEntry(SpanOf(prefix, keys), func(key string, e form.Entry) bool { return r.hasExpired(e) || visit(key[len(prefix):], e) })
 }
 
 func (r *Reading) eachEntry(span cache.Span, visit func(key string, e form.Entry) bool) {

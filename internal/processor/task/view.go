@@ -7,7 +7,6 @@ import (
 	"math"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
-	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -29,7 +28,6 @@ func ViewOf(take func() (Snapshot, error), fn func(*tables.Reading) error) error
 			return err
 		}
 		reading := tables.NewReading(snapshot.schema, snapshot.State, snapshot.lookups)
-		reading.HidesExpired = snapshot.hidesExpired
 		err = snapshot.read(&reading, fn)
 		if !errors.Is(reading.Err(), cache.ErrEnded) {
 			return err
@@ -39,10 +37,9 @@ func ViewOf(take func() (Snapshot, error), fn func(*tables.Reading) error) error
 
 // Snapshot is a state and its lookups at one moment.
 type Snapshot struct {
-	State        cache.Snapshot
-	lookups      cache.Snapshot // nil if there are none, or they were not asked for
-	schema       *tables.Schema
-	hidesExpired bool
+	State   cache.Snapshot
+	lookups cache.Snapshot // nil if there are none, or they were not asked for
+	schema  *tables.Schema
 }
 
 // Close releases the snapshot.
@@ -87,7 +84,7 @@ func (t *Task) snapshotAt(s *status.Status, withLookups bool) (Snapshot, error) 
 	if err != nil {
 		return Snapshot{}, err
 	}
-	snapshot := Snapshot{State: state, schema: s.Program.Schema, hidesExpired: s.IsOwner && owner.HidesExpired(t.Host, s.Program.HasHandlers())}
+	snapshot := Snapshot{State: state, schema: s.Program.Schema}
 	if withLookups && s.Program.HasLookups() {
 		if snapshot.lookups, err = s.Lookups.Snapshot(); err != nil {
 			state.Close()

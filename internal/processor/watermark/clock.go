@@ -12,7 +12,8 @@ const (
 	Ticker
 	// Ledger has no handler, and a state that has had no input. Its clock is the wall clock too, but closes nothing, so inputs can follow.
 	Ledger
-	// Passive has no handler, and a state with inputs that another program reads. It leaves the clock alone.
+	// Passive has no handler, and a state with inputs that another program reads. It leaves the clock alone, and with it the keys
+	// that expire by it, which the handlers of that program may still need.
 	Passive
 )
 

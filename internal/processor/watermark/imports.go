@@ -8,14 +8,14 @@ import (
 )
 
 // This file has the rule for imports. A producer's batches do not arrive together, and one batch of old records can span hours. So
-// before an old record makes something due, the starved partitions of the topics that are being written get a moment for their batches.
+// before an old record makes something due, the starved partitions get a moment for their batches.
 
 const (
 	// Moment is how long those partitions must have had nothing, after the record and after their own last batches.
 	Moment = 500
-	// longestMoment bounds that wait. A topic also counts as being written for so long after a write.
+	// longestMoment bounds that wait.
 	longestMoment = 10 * Moment
-	// glance is how long all topics are watched after a start, to tell an import from a finished backlog.
+	// glance is how long a record waits whose sender is probably waiting for it.
 	glance = 20
 	// oldAge is how long after its time a record must arrive to be old.
 	oldAge = 5000
@@ -43,20 +43,12 @@ func (m *Merge) isOld(r *Record) bool {
 	return r.age() > oldAge && !isLive
 }
 
-// isWritten reports whether a partition's topic is being written. A strict merge takes no chance on a topic's first batch, or on a
-// start between two batches.
-func (m *Merge) isWritten(p *Partition) bool {
-	return m.IsStrict || p.Topic.WrittenAt+longestMoment > p.Checked.Wall
-}
-
-// Hurry says that the sender of the earliest record has probably no batch on its way. The record then waits for none, or with IsStrict
-// for only a glance.
+// Hurry says that the sender of the earliest record has probably no batch on its way. The record then waits for only a glance.
 func (m *Merge) Hurry() { m.head().isHurried = true }
 
 // NoteWall keeps a wall clock that was set back from lengthening a wait.
 func (m *Merge) NoteWall(wall int64) {
 	m.clock.noteWall(wall)
-	m.began = min(m.began, wall)
 	for _, r := range [...]*Record{m.head(), &m.newest} {
 		if r != nil && r.SeenAt > wall {
 			r.SeenAt = wall - longestMoment
@@ -71,14 +63,9 @@ func (m *Merge) importWait() int64 {
 	if !isAhead || m.NoImportWait || !m.isOld(r) || m.isComplete() || sabotage.On(sabotage.ImportNotAwaited) {
 		return form.None
 	}
-	until := m.began + glance
-	switch {
-	case r.isHurried && !m.IsStrict:
-		return form.None
-	case r.isHurried:
+	until := min(max(r.SeenAt, m.starved.importedAt)+Moment, r.SeenAt+longestMoment)
+	if r.isHurried {
 		until = r.SeenAt + glance
-	case r.At > m.starved.newestWritten:
-		until = min(max(r.SeenAt, m.starved.importedAt)+Moment, r.SeenAt+longestMoment)
 	}
 	if until <= m.starved.ordered.Wall {
 		return form.None

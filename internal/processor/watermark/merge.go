@@ -14,8 +14,6 @@ type Merge struct {
 	Round int64
 	// HasFeedback says that a handler has produced to an input, and that this may not be committed. No end counts meanwhile.
 	HasFeedback bool
-	// IsStrict is state.Config.Strict. Set it before the first record.
-	IsStrict bool
 	// NoImportWait turns off the wait for the other partitions of an import (imports.go).
 	NoImportWait bool
 
@@ -25,7 +23,6 @@ type Merge struct {
 	starved    starvedSummary
 	newest     Record // among those that were handled
 	steady     steadyAge
-	began      int64 // by the wall clock
 	ending     Ending
 	lastRound  int64 // the latest round of a record that was handled
 	firstRound int64 // ends from earlier rounds do not count
@@ -33,12 +30,11 @@ type Merge struct {
 
 // starvedSummary sums up the starved partitions.
 type starvedSummary struct {
-	checked       Stamp // the oldest Checked
-	ordered       Stamp // the same among those that are not holding
-	newest        int64 // the least Newest
-	newestWritten int64 // the same among those whose topic is being written
-	importedAt    int64 // the latest importedAt
-	delayLimit    int64 // the least result of Clock.delayLimit
+	checked    Stamp // the oldest Checked
+	ordered    Stamp // the same among those that are not holding
+	newest     int64 // the least Newest
+	importedAt int64 // the latest importedAt
+	delayLimit int64 // the least result of Clock.delayLimit
 }
 
 // NewMerge returns a merge of empty partitions. Their order decides between records of equal time.
@@ -49,7 +45,7 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 		p.isStarved = true
 		p.Checked = Stamp{Round: -1, Wall: form.None}
 	}
-	m := &Merge{clock: clock, partitions: partitions, began: wall}
+	m := &Merge{clock: clock, partitions: partitions}
 	m.newest = Record{At: clock.Newest, SeenAt: wall}
 	m.Recount()
 	return m
@@ -59,7 +55,7 @@ func NewMerge(clock *Clock, partitions []*Partition, wall int64) *Merge {
 // partition was starved and is no longer, call Recount before Next.
 func (m *Merge) SetFirst(p *Partition, r Record, isStarved bool) {
 	p.first = r
-	if m.IsStrict && !sabotage.On(sabotage.TiesByTopic) {
+	if !sabotage.On(sabotage.TiesByTopic) {
 		p.tie = r.Timestamp
 	}
 	if p.place < 0 {
@@ -83,7 +79,7 @@ func (m *Merge) SetEmpty(p *Partition) {
 // Recount looks at all partitions again.
 func (m *Merge) Recount() {
 	latest := Stamp{math.MaxInt64, form.Never}
-	m.starved = starvedSummary{checked: latest, ordered: latest, newest: form.Never, newestWritten: form.Never, delayLimit: form.Never}
+	m.starved = starvedSummary{checked: latest, ordered: latest, newest: form.Never, delayLimit: form.Never}
 	for _, p := range m.partitions {
 		if p.isStarved {
 			m.countStarved(p)
@@ -94,9 +90,6 @@ func (m *Merge) Recount() {
 func (m *Merge) countStarved(p *Partition) {
 	m.starved.checked = older(m.starved.checked, p.Checked)
 	m.starved.newest = min(m.starved.newest, p.Newest)
-	if m.isWritten(p) {
-		m.starved.newestWritten = min(m.starved.newestWritten, p.Newest)
-	}
 	m.starved.importedAt = max(m.starved.importedAt, p.importedAt)
 	m.starved.delayLimit = min(m.starved.delayLimit, m.clock.delayLimit(p, p.Checked.Wall))
 	if !p.IsHolding {

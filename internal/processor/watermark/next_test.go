@@ -15,7 +15,6 @@ type scene struct {
 	clock      Clock
 	merge      *Merge
 	partitions [2]Partition
-	topic      Topic
 	isImport   bool
 	queues     [2][]Record
 	due        []int64
@@ -27,7 +26,6 @@ const second = 1000
 func newScene(due []int64) *scene {
 	s := &scene{due: due, wall: 100 * second}
 	s.clock = Clock{Clock: form.Empty().Clock, Idle: 60 * second, Watching: s.wall}
-	s.partitions[0].Topic, s.partitions[1].Topic = &s.topic, &s.topic
 	s.merge = NewMerge(&s.clock, []*Partition{&s.partitions[0], &s.partitions[1]}, s.wall)
 	return s
 }
@@ -54,10 +52,6 @@ func (s *scene) play(t *testing.T, words string) {
 			s.partitions[1].MaxDelay = 100 * second
 		case "import":
 			s.isImport = true
-		case "apart":
-			s.partitions[1].Topic = new(Topic)
-		case "strict":
-			s.merge.IsStrict = true
 		case "drain":
 			s.merge.SetEnding(CaughtUp)
 		case "bad":
@@ -78,7 +72,6 @@ func (s *scene) play(t *testing.T, words string) {
 func (s *scene) add(index int, r Record) {
 	s.merge.Round = r.Round
 	if s.isImport {
-		s.topic.WrittenAt = s.wall
 		r.SeenAt = s.wall
 	}
 	s.queues[index] = append(s.queues[index], r)
@@ -196,11 +189,6 @@ func TestNext(t *testing.T) {
 		"nor for a wall clock that was set back": {[]int64{10}, []string{
 			"import a12 ends: wait@100.001",
 			"@50 ends: fire10 a12 wait",
-		}},
-		"another topic gets only a glance, unless the merge is strict": {[]int64{10, 20, 30}, []string{
-			"import apart a12 ends: wait@100.001",
-			"@101 a22 ends: fire10 a12 fire20 a22 wait@161",
-			"strict a32 ends: wait@101.001",
 		}},
 		"delayed traffic does not wait while it keeps its pace": {[]int64{20, 30}, []string{
 			"import a10 ends: a10 wait@160",

@@ -22,15 +22,8 @@ type Record struct {
 	isHurried bool
 }
 
-// Topic is what the partitions of an input share.
-type Topic struct {
-	// WrittenAt is the last wall time at which it was seen to grow, or 0. After a change, call Merge.Recount.
-	WrittenAt int64
-}
-
 // Partition is what the merge knows of a partition. After a change of Checked or IsHolding, call Merge.Recount.
 type Partition struct {
-	Topic *Topic
 	// MaxDelay is how far the partition may lag, and still hold the clock (delay.go).
 	MaxDelay int64
 	// Newest is the latest time of a record that was handled, or form.None. Set it before NewMerge.

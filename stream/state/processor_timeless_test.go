@@ -38,21 +38,58 @@ func eachMinute(count int) (records []stream.Record) {
 	return records
 }
 
-// P4: a record without a time does not spoil a backfill. Without Strict it does, with a warning.
+// P4: a tombstone or a record with a zero time does not spoil a backfill. Strict makes a dead letter of the latter.
 func TestBackfillWithoutATime(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		records := slices.Insert(eachMinute(1440), 161, stream.Record{Key: []byte("k1")}, stream.Record{Key: []byte("k1"), Value: []byte("{}")})
+		records := slices.Insert(eachMinute(1440), 161, stream.Record{Key: []byte("k1")}, eventRecord("k1", 1000, time.Time{}))
 		streamtest.ProduceRecords(r, r.eng, events.Topic, records...)
 		r.start(windowing(hourly)).drain()
-		kit.Eq(r, "billed without Strict", r.billed(), 161+60) // the last hour is still open
+		kit.Eq(r, "billed", r.billed(), 2440)
+		kit.Eq(r, "dead letters", len(r.read("p.dead")), 0)
 
 		r.config.Name, r.config.Strict = "strict", true
 		r.start(windowing(hourly)).drain()
-		kit.Eq(r, "billed", r.billed()-221, 1440)
-		kit.Eq(r, "warnings", r.log.Count("set Config.Strict"), 1)
+		kit.Eq(r, "billed with Strict", r.billed()-2440, 1440)
 		dead := r.read("strict.dead")
-		kit.Eq(r, "dead letters", len(dead), 1)
+		kit.Eq(r, "dead letters with Strict", len(dead), 1)
 		kit.Contains(r, errorHeader(dead[0], "message"), "Input.Time is zero")
+	})
+}
+
+// Records that leave their time to the Timestamp move the clock until their partition has had one with a time. A restart and an import
+// remember that.
+func TestZeroTimeUntilThePartitionHasATime(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
+		handle := func(partition int32, key string, at time.Time, minute int) {
+			e := eventRecord(key, 1, at)
+			e.Timestamp = atMinute(minute)
+			r.sendTo(nil, partition, e)
+			p := r.start(listing(events))
+			r.settle()
+			p.stop()
+		}
+		handle(0, "first", time.Time{}, 1)
+		handle(0, "second", time.Time{}, 2)
+		handle(0, "timed", atMinute(3), 3)
+		handle(0, "restarted", time.Time{}, 10)
+		r.mustImport(r.export(), state.ImportOptions{Replace: true})
+		handle(0, "imported", time.Time{}, 11)
+		handle(1, "elsewhere", time.Time{}, 12)
+		r.wantOut("first 00:01", "second 00:02", "timed 00:03", "restarted 00:03", "imported 00:03", "elsewhere 00:12")
+	})
+}
+
+// Live records without a time do not keep a window open, although they do not move the clock.
+func TestWindowClosesAmongZeroTimes(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.start(windowing(minutely))
+		r.sendAt("a", 1, time.Now())
+		for range 7 {
+			kit.Advance(20 * time.Second)
+			r.send("a", 1)
+		}
+		r.wantOut("a 00:00-00:01 3", "a 00:01-00:02 3")
 	})
 }
 
@@ -71,7 +108,6 @@ func listing(inputs ...state.Input[event]) func(*state.Processor) {
 // A tombstone goes by its Timestamp, but no later than the next event of its partition.
 func TestOrderOfTombstones(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
 		r.sendTo(nil, 0, stream.Record{Key: []byte("stamped"), Timestamp: atMinute(2)})
 		r.sendTo(nil, 0, stream.Record{Key: []byte("today")})
@@ -89,7 +125,6 @@ func TestOrderOfTombstones(t *testing.T) {
 // The Timestamp of a tombstone does not cost the event behind it its place among records of equal time.
 func TestTombstoneBeforeATie(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
 		r.sendTo(nil, 0, stream.Record{Key: []byte("today")})
 		for partition, key := range []string{"a", "b"} {
@@ -105,7 +140,6 @@ func TestTombstoneBeforeATie(t *testing.T) {
 // More tombstones than fit into memory neither stop their partition, nor let the others pass the event behind them.
 func TestManyTombstones(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
 		large := stream.Record{Key: []byte("gone"), Headers: []stream.Header{{Key: "padding", Value: make([]byte, 900_000)}}}
 		for range 50 {
@@ -119,7 +153,7 @@ func TestManyTombstones(t *testing.T) {
 	})
 }
 
-// Records of one time go by their Timestamp and then by the calls of Handle. Without Strict, they go by their topics.
+// Records of one time go by their Timestamp and then by the calls of Handle.
 func TestRecordsOfEqualTime(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		signups, orders := events, events
@@ -132,13 +166,9 @@ func TestRecordsOfEqualTime(t *testing.T) {
 		send("orders", 2)
 		kit.Advance(time.Millisecond)
 		send("signups", 2)
-		for _, name := range []string{"strict", "loose"} {
-			r.config.Name, r.config.Strict = name, name == "strict"
-			r.start(listing(signups, orders))
-			r.settle()
-		}
-		r.wantOut("signups 00:01", "orders 00:01", "orders 00:02", "signups 00:02",
-			"orders 00:01", "signups 00:01", "orders 00:02", "signups 00:02")
+		r.start(listing(signups, orders))
+		r.settle()
+		r.wantOut("signups 00:01", "orders 00:01", "orders 00:02", "signups 00:02")
 	})
 }
 
@@ -160,7 +190,7 @@ func (c unstampedConsumer) Poll(ctx ctxType, limit int) ([]stream.Record, error)
 	return records, err
 }
 
-// A record without a Timestamp counts by Input.Time. Strict refuses one that has neither.
+// A record without a Timestamp counts by Input.Time. One that has neither leaves the clock alone, and Strict refuses it.
 func TestRecordsWithoutTimestamp(t *testing.T) {
 	onEngine(t, func(r *rig) {
 		r.client = unstampedClient{r.eng}
@@ -168,6 +198,12 @@ func TestRecordsWithoutTimestamp(t *testing.T) {
 		r.start(windowing(hourly))
 		r.settle()
 		kit.Eq(r, "billed", r.billed(), 60)
+
+		r.config.Name = "timeless"
+		r.start(listing(state.Input[event]{Topic: events.Topic}))
+		r.settle()
+		kit.Eq(r, "handled", len(r.read(out.Topic))-7, 70)
+		kit.Eq(r, "the clock has not begun", r.metrics().Clock.IsZero(), true)
 
 		r.config.Name, r.config.Strict = "strict", true
 		r.start(listing(state.Input[event]{Topic: events.Topic}))
