@@ -41,10 +41,11 @@ type Config struct {
 	// grows by the size of the cache, up to 256 MiB, until Run returns.
 	Dir string
 	// Idle is how long the input must be quiet before the clock advances by itself; 0: 1 minute; negative: it never does. The clock then
-	// advances by the real time since the last record, but not past the wall clock. While timers are pending, it jumps straight to the
-	// wall clock if an Update has set a timer since that record's time. Dead letters, and records that are older than an earlier one, do
-	// not count as input here. After a start or an outage, Idle must pass again. The timers that an instance without handlers sets
-	// cause no jump.
+	// advances by the real time since the last record was handled, and after an hour by the real time since that record's Timestamp,
+	// but never past the wall clock. While timers are pending, it jumps straight to the wall clock if an Update has set a timer since
+	// that record's time. Dead letters, records that do not move the clock for lack of a time, and records that are older than an
+	// earlier one do not count as input here. After a start or an outage, Idle must pass again. The timers that an instance without
+	// handlers sets cause no jump.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
 	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
@@ -187,8 +188,8 @@ func (p *Processor) CatchUp(ctx context.Context) error {
 
 // Drain says that the input has ended for good, so call it after the producers have flushed. It catches up without waiting for any
 // MaxDelay. It then closes all windows and fires all timers, in their order, and returns when that is committed.
-// What those handlers add to windows and joins is finished too, but timers that they set never fire. Only keys with Table.WallClock
-// still expire.
+// What those handlers add to windows and joins is finished too, but timers that they set never fire. Only keys that go by the wall
+// clock still expire.
 //
 // Once it has caught up, it is final, and continues by itself after a restart or the end of ctx. Afterwards View, Erase and Drain still
 // work. Input.Send and an Update that writes return ErrDrained. Records that others produce are not handled, and make Wait, CatchUp,

@@ -21,7 +21,10 @@ func (r *rig) runScript() {
 	defer s.stop()
 	s.mustUpdate(func(tx *state.Tx) { recent.Put(tx, "a", 1) })
 	s.wantTable(recent, "a:1")
+	keys := r.metrics().Keys
 	kit.Advance(4 * time.Minute)
+	s.wantTable(recent, "")
+	kit.Eq(r, "the key is deleted", r.metrics().Keys < keys, true)
 }
 
 // P5: a script leaves the clock alone while the service is down with a backlog, and also makes no later record late.

@@ -12,12 +12,12 @@ import (
 type Table[V any] struct {
 	// Name has 1 to 255 bytes. Tables, windows and timers each have their own names.
 	Name string
-	// Keep is how long a key stays after its last Put, counted from Tx.Now and rounded up to a whole second; 0: for ever. A change of Keep
-	// applies to the keys that are written after it.
-	Keep time.Duration
-	// WallClock makes Keep count from the Put by the wall clock, to the millisecond, as for a login code. No read returns a key after
-	// that, wherever the processor's clock is. Without it, a key stays until the processor's clock has passed its time. A change applies
+	// Keep is how long a key stays after its last Put; 0: for ever. After the Put of a handler, it counts by the processor's clock,
+	// rounded up to a whole second. After that of an Update, it counts by the wall clock, as with WallClock. A change of Keep applies
 	// to the keys that are written after it.
+	Keep time.Duration
+	// WallClock makes Keep count by the wall clock after a handler's Put too, to the millisecond, as for a login code. No read returns
+	// a key after that, wherever the processor's clock is. A change applies to the keys that are written after it.
 	WallClock bool
 	// Codec encodes the values; nil: JSON, which stores only exported fields.
 	Codec stream.Codec[V]

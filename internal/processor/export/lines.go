@@ -44,6 +44,7 @@ type clockLine struct {
 	Newest          instant    `json:"newest,omitzero"`
 	LastRecord      instant    `json:"last_record,omitzero"`
 	NowAtLastRecord instant    `json:"clock_at_last_record,omitzero"`
+	LastTimestamp   instant    `json:"last_timestamp,omitzero"`
 	LastTimer       instant    `json:"last_timer,omitzero"`
 	SetBy           form.Place `json:"set_by,omitzero"`
 	HasIdled        bool       `json:"has_idled,omitzero"`

@@ -91,7 +91,7 @@ func (l *Line) parseClock(object []byte) error {
 	l.Clock = &form.Clock{
 		Now: line.Now.or(form.None), Closed: line.Closed.or(form.None), Newest: line.Newest.or(form.None),
 		LastRecord: line.LastRecord.or(form.None), NowAtLastRecord: line.NowAtLastRecord.or(form.None), LastTimer: line.LastTimer.or(0),
-		SetBy: line.SetBy, HasIdled: line.HasIdled, Drain: line.Drain,
+		LastTimestamp: line.LastTimestamp.or(0), SetBy: line.SetBy, HasIdled: line.HasIdled, Drain: line.Drain,
 	}
 	if !slices.Contains([]form.Drain{"", form.DrainBegun, form.DrainDone, form.DrainEndless}, line.Drain) {
 		return fmt.Errorf(`"drain" cannot be %.30q`, line.Drain)

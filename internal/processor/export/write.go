@@ -69,7 +69,8 @@ func lineOfClock(c form.Clock, shard *int) clockLine {
 	return clockLine{
 		Now: instantUnless(c.Now, form.None), Closed: instantUnless(c.Closed, form.None), Newest: instantUnless(c.Newest, form.None),
 		LastRecord: instantUnless(c.LastRecord, form.None), NowAtLastRecord: instantUnless(c.NowAtLastRecord, form.None),
-		LastTimer: instantUnless(c.LastTimer, 0), SetBy: c.SetBy, HasIdled: c.HasIdled, Drain: c.Drain, Shard: shard,
+		LastTimestamp: instantUnless(c.LastTimestamp, 0), LastTimer: instantUnless(c.LastTimer, 0),
+		SetBy: c.SetBy, HasIdled: c.HasIdled, Drain: c.Drain, Shard: shard,
 	}
 }
 

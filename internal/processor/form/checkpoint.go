@@ -180,6 +180,8 @@ type Clock struct {
 	Newest          int64 `json:"newest"`
 	LastRecord      int64 `json:"last_record"`
 	NowAtLastRecord int64 `json:"now_at_last_record"`
+	// LastTimestamp is the Timestamp of that record. It is 0 if the record had none, and a stored checkpoint may lack it.
+	LastTimestamp int64 `json:"last_timestamp,omitzero"`
 	// LastTimer is the wall time at which an Update has last set a timer. It is 0 once no timer is left.
 	LastTimer int64 `json:"last_timer,omitzero"`
 	// SetBy is the record that has last moved Now, or zero if that is not known. HasIdled says that Now has advanced by itself since.

@@ -105,6 +105,7 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 	now, closed := t.clock.ForUpdate(t.host.Wall())
 	c := t.beginCall(now, closed)
 	defer c.end()
+	c.IsUpdate = true
 	t.watch.start()
 	defer t.watch.stop()
 	t.watch.enter(anUpdate{})

@@ -27,7 +27,9 @@ type Writing struct {
 // running is the part of a Writing that the next call reuses. The application can keep the rest, so each call allocates that.
 type running struct {
 	// IsInput says that the call is for a record. It may then be late without failing.
-	IsInput     bool
+	IsInput bool
+	// IsUpdate says that the call is an Update. It sees the wall clock, so its keys expire by that.
+	IsUpdate    bool
 	HasSetTimer bool
 	// LateFor names the first window that the record was late for, or is "".
 	LateFor string
@@ -82,7 +84,7 @@ func (c *Writing) canWrite(kind form.Kind, name, key string) bool {
 	return c.Reading.err == nil
 }
 
-// Put sets a table's key, which expires after keep unless that is 0. With isByWall, keep counts by the wall clock.
+// Put sets a table's key, which expires after keep unless that is 0. With isByWall or IsUpdate, keep counts by the wall clock.
 func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value []byte) {
 	if keep < 0 {
 		c.Reading.Fail(fault.Invalid("Keep of %s is %v", describe(form.KindTable, name), keep))
@@ -92,7 +94,7 @@ func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value
 	}
 	entry := form.Entry{Due: form.Never, Value: value}
 	switch {
-	case keep > 0 && isByWall:
+	case keep > 0 && (isByWall || c.IsUpdate):
 		entry.Due = c.Reading.wallClock() + max(keep.Milliseconds(), 1)
 		entry.IsByWall = true
 		c.state.hasUsedWall = true

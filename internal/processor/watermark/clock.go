@@ -48,8 +48,14 @@ func (c *Clock) byWall(wall int64) int64 {
 	case c.Idle < 0 || wall < max(c.LastRecord, c.Watching)+c.Idle:
 		return form.None
 	}
+	if wall >= c.LastRecord+longPause {
+		return wall - c.lagAfterLongPause()
+	}
 	return wall - c.idleLag()
 }
+
+// longPause is the time without a record after which the input counts as quiet, and not as an import that pauses.
+const longPause = 60 * 60 * 1000
 
 // idleLag returns how far the clock stays behind the wall clock while it advances by itself. That lets an import of old records
 // pause. It is 0 if an Update has set a timer since the last record: such a timer is meant for the wall clock, and must not be as late
@@ -61,6 +67,15 @@ func (c *Clock) idleLag() int64 {
 	return max(c.LastRecord-c.NowAtLastRecord, 0)
 }
 
+// lagAfterLongPause is idleLag, with the idle time counted from the last record's Timestamp. So the time for which that record has
+// waited to be handled, as in an outage, does not keep the clock behind.
+func (c *Clock) lagAfterLongPause() int64 {
+	if c.LastTimestamp == 0 {
+		return c.idleLag()
+	}
+	return min(c.idleLag(), max(c.LastTimestamp-c.NowAtLastRecord, 0))
+}
+
 // WallWhen returns the first wall time for which byWall reaches a time. It may be form.Never.
 func (c *Clock) WallWhen(at int64) int64 {
 	switch {
@@ -69,7 +84,8 @@ func (c *Clock) WallWhen(at int64) int64 {
 	case c.Idle < 0:
 		return form.Never
 	}
-	return max(max(c.LastRecord, c.Watching)+c.Idle, at+c.idleLag())
+	afterLongPause := max(c.LastRecord+longPause, at+c.lagAfterLongPause())
+	return max(max(c.LastRecord, c.Watching)+c.Idle, min(at+c.idleLag(), afterLongPause))
 }
 
 // closeThrough notes that nothing is due any more up to a time.
@@ -82,11 +98,12 @@ func (c *Clock) closeThrough(at int64) {
 
 // noteRecord restarts the idle time after a record, which stops the clock from advancing by itself. It ignores a record that is
 // older than an earlier one, or a single device with a slow clock would keep the last windows open.
-func (c *Clock) noteRecord(countsAt, wall int64) {
-	if countsAt < c.Newest {
+func (c *Clock) noteRecord(r *Record, wall int64) {
+	if r.At < c.Newest {
 		return
 	}
-	c.Newest = countsAt
+	c.Newest = r.At
+	c.LastTimestamp = max(r.Timestamp, 0)
 	c.LastRecord = wall
 	c.NowAtLastRecord = c.Now
 }

@@ -146,6 +146,6 @@ func (m *Merge) NoteHandled(wall int64, isDeadLetter bool) {
 		m.steady.note(&r)
 	}
 	if !isDeadLetter {
-		m.clock.noteRecord(r.At, wall)
+		m.clock.noteRecord(&r, wall)
 	}
 }
