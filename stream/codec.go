@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 )
 
 // BytesCodec passes bytes through unchanged (ByteArraySerializer). Decode returns a copy.
@@ -27,18 +28,20 @@ func (stringCodec) Append(dst []byte, v string) ([]byte, error) { return append(
 
 func (stringCodec) Decode(src []byte) (string, error) { return string(src), nil }
 
-// JSONCodec encodes values with encoding/json.
+// JSONCodec encodes values with encoding/json, and refuses one that would not come back as it is: a value with text that is not UTF-8, or
+// with a field that JSON drops, such as an unexported one. Such a field passes if it is zero, or has the tag `json:"-"`. An interface gets
+// an integer beyond ±2⁵³ as an int64, or as a json.Number if it is too large for that.
 func JSONCodec[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
 
 func (jsonCodec[T]) Append(dst []byte, v T) ([]byte, error) {
-	b, err := json.Marshal(v)
+	b, err := exactjson.Marshal(v)
 	return append(dst, b...), err
 }
 
 func (jsonCodec[T]) Decode(src []byte) (v T, err error) {
-	err = json.Unmarshal(src, &v)
+	err = exactjson.Unmarshal(src, &v)
 	return v, err
 }
 

@@ -91,7 +91,7 @@ step_fuzzing() {
 
 step_leakprofile() { GOEXPERIMENT=goroutineleakprofile test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
-step_jsonv2() { GOEXPERIMENT=jsonv2 test_only ./internal/base/usercode ./stream/state ./stream/job; }
+step_jsonv2() { GOEXPERIMENT=jsonv2 test_only ./internal/base/exactjson ./stream/state ./stream/job; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 

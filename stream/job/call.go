@@ -215,6 +215,9 @@ const minEncodeDelay = 10 * time.Millisecond
 func (c *call) encodeNote(value any) ([]byte, error) {
 	for {
 		data, err := encodeCompactly(value)
+		if err == nil && c.verb == callnote.Step {
+			err = c.checkOutcome(c.note, value, data)
+		}
 		if !isPassing(err) {
 			return data, err
 		}

@@ -46,7 +46,7 @@ func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) 
 	var value []byte
 	var err error
 	if result != nil {
-		value, err = encode(addressOf(result))
+		value, err = a.encodeOutcome("result", addressOf(result))
 	}
 	if err == nil {
 		next, err = a.queue.choosePartitions(ctx, next)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/stream"
@@ -30,9 +31,10 @@ type Kind[A any] struct {
 	Timeout time.Duration
 	// Backoff replaces QueueConfig.Backoff; nil: the queue's function.
 	Backoff func(attempt int) time.Duration
-	// Codec encodes the arguments; nil: encoding/json. A stored field that A lacks is logged, and otherwise ignored. A job whose
-	// arguments do not decode is dead at once, unless the error comes from stream.RetryAfter or Snooze. Those mean the same as from
-	// the handler. The JSON methods of arguments, values of steps, signals, messages and results may return them too.
+	// Codec encodes the arguments; nil: JSON, which refuses the values that stream.JSONCodec refuses. A stored field that A lacks is
+	// logged, and otherwise ignored; Queue.Rehearse finds it before a deploy. A job whose arguments do not decode is dead at once, unless
+	// the error comes from stream.RetryAfter or Snooze. Those mean the same as from the handler. The JSON methods of arguments, values of
+	// steps, signals, messages and results may return them too.
 	Codec stream.Codec[A]
 }
 
@@ -90,16 +92,16 @@ func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 	if codec != nil {
 		return codec.Append(nil, args)
 	}
-	return marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
+	return exactjson.Marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
 }
 
 // decode reads the arguments into args. lost is not nil if they lack a stored field.
 func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
-	if k.Codec != nil {
+	if k.Codec != nil && k.Codec != stream.JSONCodec[A]() {
 		*args, err = k.Codec.Decode(value)
 		return nil, err
 	}
-	return decodeArguments(value, args)
+	return exactjson.UnmarshalAll(value, args)
 }
 
 // Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.NotAfter,

@@ -27,7 +27,7 @@ func Progress[T any](ctx context.Context, value T) error {
 		}
 	}
 
-	data, err := encode(&value)
+	data, err := a.encodeOutcome("progress", &value)
 	if err == nil && !a.isReplaying() {
 		err = a.delivery.Save(ctx, callnote.Progress, data)
 	}

@@ -32,7 +32,7 @@ type Finding struct {
 	// Call is the call at which the problem shows, as the name of its note, such as "step:reserve". It is "" if no call is involved.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
-	// that do not fit, which includes a stored field that the type lacks. Any other error means that the handler would not reach the
+	// that do not fit, which includes a stored field that the type lacks, as after a rename. Any other error means that the handler would not reach the
 	// job's saved calls in their order.
 	Err error
 }

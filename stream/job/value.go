@@ -10,14 +10,48 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// encode returns the JSON of a result, a signal or progress, which other programs may read as bytes. It escapes HTML as json.Marshal
-// does, unless the value would be too large then.
+// encode returns the JSON of a signal or a message, and refuses a value that JSON would damage.
 func encode(value any) ([]byte, error) {
-	data, err := marshal(value)
+	data, err := encodeForOthers(value)
+	if err != nil {
+		return nil, err
+	}
+	if err := exactjson.Loss(value, data); err != nil {
+		return nil, fmt.Errorf("%w: %w", stream.ErrInvalidRecord, err)
+	}
+	return data, nil
+}
+
+// encodeOutcome returns the JSON of a result or of progress; see checkOutcome.
+func (a *attempt) encodeOutcome(what string, value any) ([]byte, error) {
+	data, err := encodeForOthers(value)
+	if err != nil {
+		return nil, err
+	}
+	return data, a.checkOutcome(what, value, data)
+}
+
+// checkOutcome checks a value that describes work which is done. To refuse it would not undo that work, and it is often another
+// library's struct. So it fails only if nothing is left of it in data, and any other loss is logged once.
+func (a *attempt) checkOutcome(what string, value any, data []byte) error {
+	if err := exactjson.CheckExported(value, data); err != nil {
+		return errNoJSON(err)
+	}
+	if loss := exactjson.Loss(value, data); loss != nil && a.queue.isFirstWarning(a.kind, loss.Error()) {
+		a.queue.logger.Warn("job saves a value of which JSON loses a part", a.logAttrs("of", what, "error", loss)...)
+	}
+	return nil
+}
+
+// encodeForOthers returns JSON that other programs may read as bytes. It escapes HTML as json.Marshal does, unless the value would be
+// too large then.
+func encodeForOthers(value any) ([]byte, error) {
+	data, err := json.Marshal(value)
 	if err != nil || len(data) > stream.MaxJobValue {
 		return encodeCompactly(value)
 	}
@@ -29,15 +63,14 @@ func encodeCompactly(value any) ([]byte, error) {
 	var buffer bytes.Buffer
 	encoder := json.NewEncoder(&buffer)
 	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(value)
-	data := bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
-	if err == nil {
-		err = usercode.CheckExported(value, data)
+	if err := encoder.Encode(value); err != nil {
+		return nil, errNoJSON(err)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, usercode.SafeError(err))
-	}
-	return data, nil
+	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n")), nil
+}
+
+func errNoJSON(cause error) error {
+	return fmt.Errorf("%w: the value has no JSON form: %w", stream.ErrInvalidRecord, usercode.SafeError(cause))
 }
 
 // isPassing reports whether a codec or a JSON method has asked for another try, with stream.RetryAfter or Snooze.
@@ -57,15 +90,6 @@ func addressOf(value any) any {
 	return pointer.Interface()
 }
 
-// marshal is json.Marshal with usercode.CheckExported.
-func marshal(value any) ([]byte, error) {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return nil, err
-	}
-	return data, usercode.CheckExported(value, data)
-}
-
 // writer says which code has written a stored value.
 type writer bool
 
@@ -79,7 +103,7 @@ const (
 func decode[T any](data []byte, by writer) (T, error) {
 	var value T
 	data = fromSavedTickets(data)
-	err := json.Unmarshal(data, &value)
+	err := exactjson.Unmarshal(data, &value)
 	if err == nil {
 		err = checkShape(data, &value, by)
 	}
@@ -108,23 +132,8 @@ func decodeOrNone[T any](data []byte) (T, error) {
 
 func ignoresValue[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[struct{}]() }
 
-// decodeArguments is json.Unmarshal. lost says why the arguments lack a stored field, if they do.
-func decodeArguments[A any](data []byte, args *A) (lost, err error) {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
-	if decoder.Decode(args) == nil && decoder.InputOffset() == int64(len(data)) {
-		return nil, nil
-	}
-
-	*args = *new(A)
-	if err := json.Unmarshal(data, args); err != nil {
-		return nil, err
-	}
-	return usercode.CheckFields(data, reflect.TypeFor[A]()), nil
-}
-
 func checkShape[T any](data []byte, value *T, by writer) error {
-	if usercode.DecodesItself(reflect.TypeFor[T]()) || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
+	if exactjson.DecodesItself(reflect.TypeFor[T]()) || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
 		return nil
 	}
 	again, err := json.Marshal(value)
@@ -132,8 +141,8 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 		return err
 	}
 	var stored, decoded any
-	lost := usercode.CheckFields(data, reflect.TypeFor[T]())
-	if err := cmp.Or(lost, usercode.DecodeStrictly(data, &stored), usercode.DecodeStrictly(again, &decoded)); err != nil {
+	lost := exactjson.CheckFields(data, reflect.TypeFor[T]())
+	if err := cmp.Or(lost, exactjson.DecodeStrictly(data, &stored), exactjson.DecodeStrictly(again, &decoded)); err != nil {
 		return err
 	}
 	if stored == nil && decoded != nil {

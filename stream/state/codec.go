@@ -2,17 +2,14 @@ package state
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"reflect"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
-	"github.com/runnelmq/runnel/internal/processor/fault"
-	"github.com/runnelmq/runnel/internal/processor/instance"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/owner"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
@@ -25,7 +22,7 @@ func unmarshal[V any](codec stream.Codec[V], encoded []byte, value *V) (err erro
 	switch {
 	case isJSON(codec) && fastjson.Unmarshal(encoded, value):
 	case codec == nil:
-		err = json.Unmarshal(encoded, value)
+		err = exactjson.Unmarshal(encoded, value)
 	default:
 		*value, err = codec.Decode(bytes.Clone(encoded))
 	}
@@ -36,45 +33,59 @@ func unmarshal[V any](codec stream.Codec[V], encoded []byte, value *V) (err erro
 type store[V any] struct {
 	noun, name string // for messages
 	codec      stream.Codec[V]
+	// kind and collection say where the values are in the state. kind is 0 for a topic.
+	kind       form.Kind
+	collection string
 }
 
-// check returns an error if the processor must not run with this type.
-func (s store[V]) check(in *instance.Instance) error {
-	writer := jsonWriter{in, s.noun, s.name}
-	switch s.codec {
-	case nil:
-		return writer.checkType(reflect.TypeFor[*V]())
-	case stream.JSONCodec[V]():
-		return writer.checkType(reflect.TypeFor[V]())
+func topicStore[V any](noun, topic string, codec stream.Codec[V]) store[V] {
+	return store[V]{noun: noun, name: topic, codec: codec}
+}
+
+func stateStore[V any](kind form.Kind, name string, codec stream.Codec[V]) store[V] {
+	return store[V]{kind.Noun(), name, codec, kind, name}
+}
+
+// fields returns the names of the fields of V, or "" if JSON does not decode them.
+func (s store[V]) fields() exactjson.Names {
+	if !isJSON(s.codec) {
+		return ""
 	}
-	return nil
+	return exactjson.NamesOf(reflect.TypeFor[V]())
+}
+
+// fits reports whether V may read and write the stored values. If not, it fails the view or the call. A number or a string has no
+// fields, and costs nothing here.
+func (s store[V]) fits(r *tables.Reading) bool {
+	kind := reflect.TypeFor[V]().Kind()
+	isScalar := kind <= reflect.Float64 || kind == reflect.String
+	return isScalar || s.kind == 0 || !isJSON(s.codec) || r.Fits(s.kind, s.collection, s.fields())
 }
 
 // marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
-func (s store[V]) marshal(in *instance.Instance, dst []byte, value V) ([]byte, error) {
-	if isJSON(s.codec) {
-		if encoded, ok := fastjson.Marshal(&value); ok && string(encoded) != "{}" { // CheckExported may refuse that
+func marshal[V any](codec stream.Codec[V], dst []byte, value V) (encoded []byte, err error) {
+	if isJSON(codec) {
+		if encoded, ok := fastjson.Marshal(&value); ok {
 			return encoded, nil
 		}
 	}
-	writer := jsonWriter{in, s.noun, s.name}
-	switch s.codec {
-	case nil:
-		encoded, err := writer.marshal(&value) // a pointer has the MarshalJSON of either receiver
-		if err == nil && !in.IsStrict() {
-			err = usercode.CheckExported(&value, encoded)
-		}
-		return encoded, err
-	case stream.JSONCodec[V]():
-		return writer.marshal(value)
+	if codec == nil {
+		encoded, err = exactjson.Marshal(&value) // a pointer has the MarshalJSON of either receiver
+	} else {
+		encoded, err = codec.Append(dst, value)
 	}
-	encoded, err := s.codec.Append(dst, value)
 	return client.NonNil(encoded), usercode.SafeError(err)
 }
 
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
 func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
-	encoded, err := s.marshal(c.Instance(), c.Scratch(), value)
+	if !s.fits(&c.Reading) {
+		return nil, false
+	}
+	encoded, err := marshal(s.codec, c.Scratch(), value)
+	if errors.Is(err, exactjson.ErrNotUTF8) { // such text comes from the input, so another attempt would meet it again
+		err = stream.Reject(err)
+	}
 	if err != nil {
 		c.FailEncoding(s.noun, s.name, err)
 	}
@@ -83,62 +94,14 @@ func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
 
 // decode returns a stored value. If the value does not decode, it fails the view or the call, and returns false.
 func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool) {
+	if !s.fits(r) {
+		return *new(V), false
+	}
 	defer r.FailIfDecodingPanics(s.noun, s.name, key)
 	var value V
 	if err := unmarshal(s.codec, encoded, &value); err != nil {
 		r.FailDecoding(s.noun, s.name, key, err)
 		return *new(V), false
 	}
-	s.audit(r.Audit(), encoded)
 	return value, true
-}
-
-// audit warns if decoding has lost a part of one of the first values.
-func (s store[V]) audit(a *tables.Audit, encoded []byte) {
-	if a.Wants(s.noun, s.name, encoded) && isJSON(s.codec) {
-		a.Check(s.noun, s.name, encoded, reflect.TypeFor[V]())
-	}
-}
-
-// jsonWriter keeps JSON from changing the values of a store in silence. It is not generic, so it is compiled only once.
-type jsonWriter struct {
-	instance   *instance.Instance
-	noun, name string
-}
-
-func (w jsonWriter) checkType(t reflect.Type) error {
-	if err := w.judge(usercode.JSONTypeOf(t).Loss); err != nil {
-		return fmt.Errorf("%s %s: %w", w.noun, kafka.Printable(w.name), err)
-	}
-	return nil
-}
-
-func (w jsonWriter) marshal(value any) ([]byte, error) {
-	encoded, err := json.Marshal(value)
-	if err != nil || value == nil {
-		return encoded, usercode.SafeError(err)
-	}
-	loss := usercode.JSONTypeOf(reflect.TypeOf(value)).CheckValue(value, encoded)
-	return encoded, w.judge(loss)
-}
-
-// judge returns the error for a loss, which may be nil. Without Config.Strict it only warns, once for a store and a kind of loss.
-func (w jsonWriter) judge(loss error) error {
-	if loss == nil {
-		return nil
-	}
-	isText := errors.Is(loss, usercode.ErrNotUTF8)
-	switch {
-	case w.instance.IsStrict() && isText:
-		return stream.Reject(fmt.Errorf("%w; keep such bytes in a []byte, or set a Codec", loss))
-	case w.instance.IsStrict():
-		return fmt.Errorf("%w: %w", fault.ErrLossyType, loss)
-	}
-	message := "JSON drops a field of a value; Config.Strict would refuse the type"
-	if isText {
-		message = "JSON changes the text of a value; Config.Strict would reject the value"
-	}
-	where := w.noun + " " + kafka.Printable(w.name)
-	w.instance.WarnOnce(message+where, message, "of", where, "reason", loss)
-	return nil
 }

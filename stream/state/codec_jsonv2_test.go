@@ -36,7 +36,6 @@ func TestMethodsOfJSONV2(t *testing.T) {
 		Wrapped struct{ money }
 	}
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		prices := state.Table[price]{Name: "prices"}
 		in := r.start(summing)
 		in.mustUpdate(func(tx *state.Tx) { prices.Put(tx, "tea", price{money{250}, struct{ money }{money{3}}}) })

@@ -1,7 +1,6 @@
 package state_test
 
 import (
-	"encoding/json"
 	"math/big"
 	"testing"
 	"time"
@@ -9,66 +8,73 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
-	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // halfExported loses its sum in JSON.
 type halfExported struct{ Count, sum int }
 
-// Run refuses the types that it knows of, and each kind of write refuses the others.
-func TestStrictRefusesLossyTypes(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		r.config.Strict = true
+// Each kind of write refuses a value that would lose a field, and takes another value of the same type.
+func TestValueThatLosesAFieldIsRefused(t *testing.T) {
+	everywhere(t, func(r *rig) {
 		for _, codec := range []stream.Codec[halfExported]{nil, stream.JSONCodec[halfExported]()} {
 			window := state.Window[halfExported]{Name: "w", Size: day, Codec: codec}
 			timer := state.Timer[halfExported]{Name: "t", Codec: codec}
 			join := state.Join[halfExported, halfExported]{Name: "j", Within: day, LeftCodec: codec}
-			err := r.start(func(p *state.Processor) {
+			input := state.Input[halfExported]{Topic: events.Topic, Codec: codec}
+			var left state.JoinSide[halfExported]
+			p := r.start(func(p *state.Processor) {
+				summing(p)
 				window.Handle(p, nil)
-				timer.Handle(p, func(ctxType, *state.Tx, state.Due[halfExported]) error { return nil })
-				join.Handle(p, func(ctxType, *state.Tx, state.Joined[halfExported, halfExported]) error { return nil })
-			}).wait()
-			kit.Says(r, err, stream.ErrInvalidConfig, "field sum")
-			kit.Contains(r, err.Error(), "window w", "timer t", "left side of join j", "right side of join j")
+				left, _ = join.Handle(p, func(ctxType, *state.Tx, state.Joined[halfExported, halfExported]) error { return nil })
+			})
 
-			p := r.start(summing)
-			value := halfExported{1, 2}
-			_, err = state.Input[halfExported]{Topic: events.Topic, Codec: codec}.Send(r.Context(), p.Processor, "", value)
-			kit.Says(r, err, stream.ErrInvalidConfig, "field sum")
-			for _, write := range []func(tx *state.Tx){
-				func(tx *state.Tx) { state.Table[halfExported]{Name: "t", Codec: codec}.Put(tx, "", value) },
-				func(tx *state.Tx) { state.Table[any]{Name: "t"}.Put(tx, "", value) },
-				func(tx *state.Tx) { state.Output[halfExported]{Topic: "o", Codec: codec}.Produce(tx, "", value) },
-				func(tx *state.Tx) { timer.Set(tx, "", tx.Now(), value) },
-				func(tx *state.Tx) { window.Add(tx, "", tx.Now(), func(*halfExported) {}) },
+			whole, lossy := halfExported{Count: 1}, halfExported{1, 2}
+			kit.Must(input.Send(r.Context(), p.Processor, "", whole))(r)
+			_, err := input.Send(r.Context(), p.Processor, "", lossy)
+			kit.Says(r, err, stream.ErrInvalidRecord, "field sum")
+			for _, write := range []func(tx *state.Tx, value halfExported){
+				func(tx *state.Tx, v halfExported) { state.Table[halfExported]{Name: "t", Codec: codec}.Put(tx, "", v) },
+				func(tx *state.Tx, v halfExported) { state.Table[any]{Name: "any"}.Put(tx, "", v) },
+				func(tx *state.Tx, v halfExported) {
+					state.Output[halfExported]{Topic: "o", Codec: codec}.Produce(tx, "", v)
+				},
+				func(tx *state.Tx, v halfExported) { timer.Set(tx, "", tx.Now(), v) },
+				func(tx *state.Tx, v halfExported) { window.Add(tx, "", tx.Now(), func(in *halfExported) { *in = v }) },
+				func(tx *state.Tx, v halfExported) { _ = left.Add(r.Context(), tx, "", tx.Now(), v) },
 			} {
-				kit.Says(r, p.update(write), stream.ErrInvalidConfig, "field sum")
+				p.mustUpdate(func(tx *state.Tx) { write(tx, whole) })
+				kit.Says(r, p.update(func(tx *state.Tx) { write(tx, lossy) }), stream.ErrInvalidRecord, "field sum")
 			}
 			p.stop()
 		}
 	})
 }
 
+// lossyCodec stores only the count.
+type lossyCodec struct{ stream.Codec[halfExported] }
+
+func (c lossyCodec) Append(dst []byte, v halfExported) ([]byte, error) {
+	return c.Codec.Append(dst, halfExported{Count: v.Count})
+}
+
 // Only the default encoding reaches the marshaler of a pointer, and a codec of the program's own is trusted.
-func TestStrictKnowsEachCodec(t *testing.T) {
-	type ownCodec struct{ stream.Codec[halfExported] }
+func TestEachCodecIsJudgedAsItEncodes(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
-		p := r.start(func(p *state.Processor) { state.Window[big.Int]{Name: "w", Size: day}.Handle(p, nil) })
+		p := r.start(summing)
+		one := *big.NewInt(1)
 		p.mustUpdate(func(tx *state.Tx) {
-			state.Table[big.Int]{Name: "a"}.Put(tx, "", big.Int{})
+			state.Table[big.Int]{Name: "a"}.Put(tx, "", one)
 			state.Table[any]{Name: "b", Codec: stream.JSONCodec[any]()}.Put(tx, "", nil)
-			state.Table[halfExported]{Name: "c", Codec: ownCodec{stream.JSONCodec[halfExported]()}}.Put(tx, "", halfExported{})
+			state.Table[halfExported]{Name: "c", Codec: lossyCodec{stream.JSONCodec[halfExported]()}}.Put(tx, "", halfExported{1, 2})
 		})
 		byValue := state.Table[big.Int]{Name: "a", Codec: stream.JSONCodec[big.Int]()}
-		kit.Says(r, p.update(func(tx *state.Tx) { byValue.Put(tx, "", big.Int{}) }), stream.ErrInvalidConfig, "use *big.Int")
+		kit.Says(r, p.update(func(tx *state.Tx) { byValue.Put(tx, "", one) }), stream.ErrInvalidRecord, "use *big.Int")
 	})
 }
 
-// A refused type is the program's fault, so its record waits for a better program.
-func TestLossyTypeMakesNoDeadLetter(t *testing.T) {
+// A dropped field is the program's fault, so its record waits for a better program.
+func TestDroppedFieldMakesNoDeadLetter(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		r.config.Strict = true
 		r.config.MaxAttempts = 1
 		p := r.start(func(p *state.Processor) {
 			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
@@ -87,9 +93,8 @@ func TestLossyTypeMakesNoDeadLetter(t *testing.T) {
 }
 
 // Text that JSON would change makes a dead letter of its record.
-func TestStrictRejectsTextThatIsNotUTF8(t *testing.T) {
+func TestTextThatIsNotUTF8MakesADeadLetter(t *testing.T) {
 	everywhere(t, func(r *rig) {
-		r.config.Strict = true
 		r.start(func(p *state.Processor) {
 			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
 				state.Output[map[string]int]{Topic: out.Topic}.Produce(tx, "", map[string]int{e.Key: 1})
@@ -105,18 +110,24 @@ func TestStrictRejectsTextThatIsNotUTF8(t *testing.T) {
 	})
 }
 
-// Without Strict, values are written as JSON makes them, with one warning for each name and kind of loss.
-func TestLossesWarnWithoutStrict(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		p := r.start(func(p *state.Processor) { state.Window[halfExported]{Name: "w", Size: day}.Handle(p, nil) })
-		p.mustUpdate(func(tx *state.Tx) {
-			for _, value := range []any{halfExported{1, 2}, halfExported{3, 4}, "a\xff", "b\xff"} {
-				state.Output[any]{Topic: "any"}.Produce(tx, "", value)
-			}
+// An integer that a float64 would round passes an input and a table.
+func TestLargeIntegerInAnInterfaceStaysExact(t *testing.T) {
+	type loose = map[string]any
+	const id = int64(1<<53 + 1)
+	everywhere(t, func(r *rig) {
+		input := state.Input[loose]{Topic: events.Topic}
+		latest := state.Table[loose]{Name: "latest", Codec: stream.JSONCodec[loose]()}
+		p := r.start(func(p *state.Processor) {
+			input.Handle(p, func(_ ctxType, tx *state.Tx, e state.Record[loose]) error {
+				latest.Put(tx, "", e.Value)
+				return nil
+			})
 		})
-		replaced := func(text string) string { return string(kit.Must(json.Marshal(text))(r)) } // JSON v2 does not escape U+FFFD
-		streamtest.RequireValues(r, r.read("any"), `{"Count":1}`, `{"Count":3}`, replaced("a\xff"), replaced("b\xff"))
-		kit.Eq(r, "warnings of fields", r.log.Count("field sum"), 2)
-		kit.Eq(r, "warnings of text", r.log.Count("not UTF-8"), 1)
+		kit.Check(r, p.Wait(r.Context(), kit.Must(input.Send(r.Context(), p.Processor, "", loose{"id": id, "n": 1}))(r)))
+		p.view(func(v *state.View) {
+			got, _ := latest.Get(v, "")
+			kit.Eq[any](r, "id", got["id"], id)
+			kit.Eq[any](r, "n", got["n"], 1.0)
+		})
 	})
 }

@@ -21,9 +21,18 @@
 // .message and .omitted. The dead letter of a window has the headers .window, .start and .end, and the dead letter of a timer has
 // .timer and .due.
 //
-// With or without Strict, the processor logs one warning if one of the first values after a start loses data when it is read: a stored
-// field that the type lacks, or an integer above 2⁵³ in an any, which gets it as a float64. Types that decode themselves are not
-// checked, nor are inputs that contain one.
+// # Values
+//
+// A value without a Codec is JSON, and one that JSON would damage fails its call; see [stream.JSONCodec]. Text that is not UTF-8 makes a
+// dead letter. A field that JSON drops is the program's fault, so the input waits for a better program.
+//
+// The processor stores the field names of the type that has last used each table, window, timer and join. A type that both drops a name
+// and adds one looks like a rename, whose field would read as zero. So while there are values, Run refuses such a type for a window, a
+// timer or a join that it handles, and any other use fails with stream.ErrInvalidConfig. These changes pass:
+//
+//   - The field keeps its old name in its json tag, or the type has an UnmarshalJSON.
+//   - One deploy adds fields, and another drops fields. The first counts once a handler, or an Update that writes, has used the type.
+//   - [Import] replaces the values. It stores no names, so the next type is adopted.
 //
 // # Time
 //

@@ -70,13 +70,11 @@ func (j Join[L, R]) Handle(
 		p.inner.Refuse(err)
 		return left, right
 	}
-	lefts := store[L]{"the left side of join", j.Name, j.LeftCodec}
-	rights := store[R]{"the right side of join", j.Name, j.RightCodec}
-	in := p.inner.Instance()
-	p.inner.Refuse(lefts.check(in))
-	p.inner.Refuse(rights.check(in))
-
 	inner := newJoin(p, j.Name, j.Within, j.Grace)
+	lefts := store[L]{"the left side of join", j.Name, j.LeftCodec, form.KindTimer, inner.left.expiries.Name}
+	rights := store[R]{"the right side of join", j.Name, j.RightCodec, form.KindTimer, inner.right.expiries.Name}
+	inner.left.fields = lefts.fields()
+	inner.right.fields = rights.fields()
 	inner.left.reportsUnpaired = j.UnpairedLeft
 	inner.right.reportsUnpaired = j.UnpairedRight
 	inner.report = func(ctx context.Context, tx *Tx, key string, l, r *joinValue) error {
@@ -95,6 +93,7 @@ func (j Join[L, R]) Handle(
 		return usercode.SafeError(fn(ctx, tx, joined))
 	}
 	inner.handleTimers()
+	in := p.inner.Instance()
 	return JoinSide[L]{in, lefts.encode, inner.left.add}, JoinSide[R]{in, rights.encode, inner.right.add}
 }
 

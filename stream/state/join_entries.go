@@ -5,6 +5,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -24,6 +25,7 @@ type joinSide struct {
 	join            *join
 	other           *joinSide
 	reportsUnpaired bool
+	fields          exactjson.Names // of its values; they are stored under the name of expiries, which has a timer for each value
 
 	// values has the values that wait for partners, by form.JoinKey.
 	values Table[[]byte]
@@ -69,8 +71,8 @@ func (j *join) wait() time.Duration { return j.within + j.grace + time.Milliseco
 
 // handleTimers lets the expiries fire first, so that no value finds a partner after it was reported as unpaired.
 func (j *join) handleTimers() {
-	j.left.expiries.Handle(j.processor, j.left.expire)
-	j.right.expiries.Handle(j.processor, j.right.expire)
+	j.left.expiries.handle(j.processor, j.left.fields, j.left.expire)
+	j.right.expiries.handle(j.processor, j.right.fields, j.right.expire)
 	j.left.unpaired.Handle(j.processor, j.left.reportUnpaired)
 	j.right.unpaired.Handle(j.processor, j.right.reportUnpaired)
 }

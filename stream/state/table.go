@@ -19,11 +19,11 @@ type Table[V any] struct {
 	// WallClock makes Keep count by the wall clock after a handler's Put too, to the millisecond, as for a login code. No read returns
 	// a key after that, wherever the processor's clock is. A change applies to the keys that are written after it.
 	WallClock bool
-	// Codec encodes the values; nil: JSON, which stores only exported fields.
+	// Codec encodes the values; nil: JSON. See Values in the package's doc.
 	Codec stream.Codec[V]
 }
 
-func (t Table[V]) store() store[V] { return store[V]{"table", t.Name, t.Codec} }
+func (t Table[V]) store() store[V] { return stateStore(form.KindTable, t.Name, t.Codec) }
 
 // Get returns the value of a key, and whether it has one. The value is the caller's own, so changing it needs a Put.
 func (t Table[V]) Get(r Reader, key string) (value V, ok bool) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/owner"
@@ -31,7 +32,7 @@ type Due[V any] struct {
 	Value V
 }
 
-func (t Timer[V]) store() store[V] { return store[V]{"timer", t.Name, t.Codec} }
+func (t Timer[V]) store() store[V] { return stateStore(form.KindTimer, t.Name, t.Codec) }
 
 // Set starts the timer of a key, in place of an earlier one. If the clock has passed its time and Grace, it fires before the next record.
 func (t Timer[V]) Set(tx *Tx, key string, at time.Time, value V) {
@@ -63,8 +64,12 @@ func (t Timer[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, due 
 		p.inner.Refuse(fault.Invalid("the handler of timer %q is nil", t.Name))
 		return
 	}
-	p.inner.Refuse(t.store().check(p.inner.Instance()))
-	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name, Grace: t.Grace}
+	t.handle(p, t.store().fields(), fn)
+}
+
+// handle is Handle for timers that stand for values with these fields.
+func (t Timer[V]) handle(p *Processor, fields exactjson.Names, fn func(ctx context.Context, tx *Tx, due Due[V]) error) {
+	handled := tables.Handled{Kind: form.KindTimer, Name: t.Name, Grace: t.Grace, Fields: fields}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *owner.Call, due tables.Due) error {
 		value, ok := t.store().decode(&c.Reading, due.Key, due.Value)
 		if !ok {

@@ -70,12 +70,8 @@ func (in Input[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, r R
 			return d
 		}
 	}
-	mayHaveInterface := input.Prepare == nil
 	input.Decode = func(raw *stream.Record, prepared owner.Decoded) (owner.Decoded, time.Time, error) {
 		d, err := in.decode(raw, prepared)
-		if mayHaveInterface && err == nil {
-			store[V]{"input", in.Topic, in.Codec}.audit(p.inner.Instance().Audit(), raw.Value)
-		}
 		d.raw = raw
 		d.handle = fn
 		return d, d.at, err
@@ -127,7 +123,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *owner.Call) error {
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; ErrDrained; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
-	encoded, err := store[V]{"input", in.Topic, in.Codec}.marshal(p.inner.Instance(), nil, value)
+	encoded, err := marshal(in.Codec, nil, value)
 	if err != nil {
 		return stream.Receipt{}, fmt.Errorf("%w: a value of input %q does not encode: %w", stream.ErrInvalidRecord, in.Topic, err)
 	}
@@ -157,7 +153,7 @@ func (o Output[V]) Produce(tx *Tx, key string, value V, headers ...stream.Header
 // ProduceAt is Produce for a record with the Timestamp at, by which the next processor of a chain counts it. For a window's result,
 // pass its Start. A zero time means the time of the commit. The topic's retention counts from the Timestamp too.
 func (o Output[V]) ProduceAt(tx *Tx, key string, value V, at time.Time, headers ...stream.Header) {
-	if encoded, ok := (store[V]{"output", o.Topic, o.Codec}).encode(tx.call, value); ok {
+	if encoded, ok := topicStore("output", o.Topic, o.Codec).encode(tx.call, value); ok {
 		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Timestamp: at, Headers: headers}, true)
 	}
 }
@@ -180,7 +176,7 @@ type Lookup[V any] struct {
 	Codec stream.Codec[V]
 }
 
-func (l Lookup[V]) store() store[V] { return store[V]{"lookup", l.Topic, l.Codec} }
+func (l Lookup[V]) store() store[V] { return topicStore("lookup", l.Topic, l.Codec) }
 
 // Follow makes a processor load the topic before its first input, and keep it up to date. Call it before Run.
 func (l Lookup[V]) Follow(p *Processor) { p.inner.Follow(l.Topic) }

@@ -38,7 +38,7 @@ type Window[V any] struct {
 
 	// Grace is how long after its end a window still takes records.
 	Grace time.Duration
-	// Codec encodes the values; nil: JSON, which stores only exported fields.
+	// Codec encodes the values; nil: JSON. See Values in the package's doc.
 	Codec stream.Codec[V]
 }
 
@@ -50,7 +50,7 @@ type Windowed[V any] struct {
 	Value      V
 }
 
-func (w Window[V]) store() store[V] { return store[V]{"window", w.Name, w.Codec} }
+func (w Window[V]) store() store[V] { return stateStore(form.KindWindow, w.Name, w.Codec) }
 
 func (w Window[V]) inner() tables.Window {
 	return tables.Window{
@@ -136,8 +136,7 @@ func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool)
 // Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
 // one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
-	p.inner.Refuse(w.store().check(p.inner.Instance()))
-	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner()}
+	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner(), Fields: w.store().fields()}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *owner.Call, due tables.Due) error {
 		if fn == nil {
 			return nil

@@ -20,8 +20,8 @@ var (
 	ErrDrained     = errors.New("the processor has been drained, so its state is final")
 )
 
-// ErrLossyType means that Config.Strict refuses a type. That is the program's fault, so it makes no dead letter.
-var ErrLossyType = Invalid("JSON would not keep all of a value")
+// ErrRenamedField means that the type of a table, a window or a timer does not fit its stored values.
+var ErrRenamedField = Invalid("a field looks renamed")
 
 // ErrImporting means that the state topic has only a part of an import.
 var ErrImporting = errors.New("an import into the state has not finished")

@@ -58,6 +58,9 @@ type Checkpoint struct {
 	// on Kafka, and a stored checkpoint may lack it there too.
 	Unconfirmed Starts `json:"unconfirmed,omitzero"`
 
+	// Fields may be missing, as after an import. Each collection then adopts the first type that it meets.
+	Fields Fields `json:"fields,omitempty"`
+
 	// Shards is the number of the processor's shards, or 0 if it has none.
 	Shards int `json:"shards,omitzero"`
 	// RuledOut names the well-known partitioners that would look for some of this shard's keys in another shard.

@@ -15,7 +15,6 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/placement"
 	"github.com/runnelmq/runnel/internal/processor/status"
-	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -43,7 +42,6 @@ type Instance struct {
 
 	shards int
 	warned sync.Map // the keys of WarnOnce
-	audit  tables.Audit
 }
 
 // New returns an instance without shards.
@@ -60,7 +58,6 @@ func New(c stream.Client, config Config) *Instance {
 	}
 	logger := client.RateLimitedLogger(config.Logger).With("processor", config.Name)
 	in.Shared = in.newHost(form.Shard{}, logger, newMonitor(config))
-	in.audit.WarnOnce = in.WarnOnce
 	return in
 }
 
@@ -90,12 +87,6 @@ func newMonitor(config Config) *status.Monitor {
 }
 
 func (in *Instance) hasShards() bool { return in.shards > 1 }
-
-// IsStrict returns Config.Strict.
-func (in *Instance) IsStrict() bool { return in.Config.Strict }
-
-// Audit returns the checks of types and tables, which all shards share.
-func (in *Instance) Audit() *tables.Audit { return &in.audit }
 
 // WarnOnce logs a warning, unless this instance has logged one with the same key.
 func (in *Instance) WarnOnce(key, message string, args ...any) {

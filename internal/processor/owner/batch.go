@@ -81,6 +81,7 @@ func (t *term) seal(limit int, isLast bool) (_ *batch, err error) {
 		Clock: t.clock.Clock, Owner: t.host.Config.Address, History: last.History, Parent: last.Parent, Origin: last.Origin,
 		Late: last.Late + b.late, Dead: last.Dead + b.dead, Erasures: last.Erasures, ErasedAt: last.ErasedAt,
 		StartedAt: last.StartedAt, Outputs: t.recentOutputs(b, last.Outputs), RuledOut: last.RuledOut, Erased: last.Erased,
+		Fields: t.state.Fields(),
 	}
 	// The format is raised only when a feature needs it, so that an older release can still open any other state.
 	if t.state.HasUsedWall() || t.clock.Drain != "" {

@@ -75,7 +75,7 @@ func (w *Writer) commitErasure(ctx context.Context, keys []string) (erasure int6
 
 // eraseSome is a follower.Eraser, for a cache that no term works on.
 func (h *host) eraseSome(c cache.Cache, digest form.Digest, keys []string) (*cache.Batch, form.Digest, []string, error) {
-	state, err := tables.New(&NewProgram(h.Host).schema, c, digest)
+	state, err := tables.New(&NewProgram(h.Host).schema, c, digest, nil)
 	if err != nil {
 		return nil, digest, keys, err
 	}

@@ -58,7 +58,7 @@ func NewProgram(h *instance.Host) *Program {
 		name: h.Config.Name,
 		schema: tables.Schema{
 			StateTopic: h.Config.StateTopic(), Advice: h.Source.Advice(), Logger: h.Logger, Wall: h.Wall, Lookups: map[string]bool{},
-			Audit: h.Audit(),
+			WarnOnce: h.Instance.WarnOnce,
 		},
 		inputs: map[string]*Input{}, due: map[dueName]DueHandler{},
 	}

@@ -95,7 +95,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		return nil, err
 	}
 	t.inputs = newInputs(o.host, &t.clock, partitions)
-	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest); err != nil {
+	if t.state, err = tables.New(&o.program.schema, o.store.Cache(), last.Digest, last.Fields); err != nil {
 		return nil, err
 	}
 	t.state.IsDraining = t.clock.Drain != ""

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -141,6 +142,6 @@ func (f *failures) postpone(s subject, cause error, pause time.Duration) {
 
 // isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
 func isFaultOfState(err error) bool {
-	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, fault.ErrLossyType, cache.ErrEnded, stream.ErrDiskFull) || fault.IsPostponed(err)
-	return isElsewhere && !sabotage.On(sabotage.InputBlamed)
+	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, fault.ErrRenamedField, exactjson.ErrDroppedField, cache.ErrEnded, stream.ErrDiskFull)
+	return (isElsewhere || fault.IsPostponed(err)) && !sabotage.On(sabotage.InputBlamed)
 }

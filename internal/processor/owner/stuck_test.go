@@ -21,7 +21,7 @@ func TestWhichFailuresGiveUp(t *testing.T) {
 		{errors.New("bad record"), 2, true},
 		{stream.ErrDiskFull, 2, false},
 		{fault.ErrUndecodable, 2, false},
-		{fault.ErrLossyType, 2, false},
+		{fault.ErrRenamedField, 2, false},
 		{cache.ErrEnded, 2, false},
 		{&fault.Postponed{Cause: errors.New("the registry is down")}, 0, false},
 	} {

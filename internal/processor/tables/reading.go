@@ -24,14 +24,16 @@ type source struct {
 	schema  *Schema
 	state   cache.Reader
 	lookups cache.Reader
+	fields  form.Fields
 	// These are nil in a view.
-	work    *workspace
-	windows map[string]*windowKind // by name
+	work        *workspace
+	windows     map[string]*windowKind // by name
+	isUnguarded map[collection]bool    // its field names do not fit into the checkpoint
 }
 
 // NewReading returns the Reading of a view. lookups is not used if the schema has none.
-func NewReading(schema *Schema, state, lookups cache.Reader) Reading {
-	return Reading{source: &source{schema: schema, state: state, lookups: lookups}}
+func NewReading(schema *Schema, state, lookups cache.Reader, fields form.Fields) Reading {
+	return Reading{source: &source{schema: schema, state: state, lookups: lookups, fields: fields}}
 }
 
 // End says that the function of the view or the call has returned.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/advice"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -16,7 +17,7 @@ type Schema struct {
 	StateTopic string // for messages
 	Advice     advice.For
 	Logger     *slog.Logger
-	Audit      *Audit
+	WarnOnce   func(key, message string, args ...any)
 	Wall       func() int64    // returns the wall clock
 	Lookups    map[string]bool // by topic
 	Handled    []Handled       // in the order of their registration
@@ -28,6 +29,7 @@ type Handled struct {
 	Name   string
 	Grace  time.Duration
 	Window Window // zero for a timer
+	Fields exactjson.Names
 }
 
 func (h *Handled) String() string { return describe(h.Kind, h.Name) }

@@ -1,6 +1,8 @@
 package tables
 
 import (
+	"errors"
+
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
@@ -21,19 +23,22 @@ type State struct {
 	nextClosing int64 // the last result of NextClosing
 }
 
-// New returns the state in a cache that has a digest. Errors: stream.ErrInvalidConfig if the open windows do not fit the schema;
-// stream.ErrCorrupt; those of the cache.
-func New(schema *Schema, c cache.Cache, digest form.Digest) (_ *State, err error) {
+// New returns the state in a cache that has this digest and these fields. Errors: stream.ErrInvalidConfig if the open windows or the
+// timers do not fit the schema; stream.ErrCorrupt; those of the cache.
+func New(schema *Schema, c cache.Cache, digest form.Digest, fields form.Fields) (_ *State, err error) {
 	work := newWorkspace(c, digest)
 	s := &State{
-		source: source{schema: schema, state: work, work: work, windows: map[string]*windowKind{}}, scratch: make([]byte, 0, 1024),
-		isGrowing: map[string]bool{}, nextClosing: form.None,
+		source: source{
+			schema: schema, state: work, fields: fields, work: work, windows: map[string]*windowKind{},
+			isUnguarded: map[collection]bool{},
+		},
+		scratch: make([]byte, 0, 1024), isGrowing: map[string]bool{}, nextClosing: form.None,
 	}
 	defer s.Rest()
 	if s.due, err = newDueList(s.work, schema.Handled); err != nil {
 		return nil, err
 	}
-	return s, s.checkShapes()
+	return s, errors.Join(s.checkShapes(), s.checkFields())
 }
 
 // SetLookups must be called before the first call, if the Schema has lookups.

@@ -58,7 +58,7 @@ func (c *Writing) warnOfOtherZone(w Window) {
 	}
 	const message = "an open window does not fit its Location, so a period can get two results; if the machine's zone has changed, " +
 		"name the old one with time.LoadLocation"
-	c.state.schema.Audit.WarnOnce(message+w.Name, message, "window", kafka.Printable(w.Name), "location", w.Location.String(),
+	c.state.schema.WarnOnce(message+w.Name, message, "window", kafka.Printable(w.Name), "location", w.Location.String(),
 		"start", open.Start, "end", open.End)
 }
 

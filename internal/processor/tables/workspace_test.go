@@ -76,8 +76,8 @@ func newRig(t *testing.T) *rig {
 
 func (r *rig) open() {
 	schema := &Schema{Logger: slog.New(slog.DiscardHandler), Handled: []Handled{{Kind: form.KindTimer, Name: "t"}}}
-	schema.Audit = &Audit{WarnOnce: func(string, string, ...any) {}}
-	r.State = kit.Must(New(schema, &r.cache, r.digest))(r)
+	schema.WarnOnce = func(string, string, ...any) {}
+	r.State = kit.Must(New(schema, &r.cache, r.digest, nil))(r)
 	r.cache.reads = 0
 	r.cache.pairs = 0
 }

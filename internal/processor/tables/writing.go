@@ -34,15 +34,16 @@ type running struct {
 	// LateFor names the first window that the record was late for, or is "".
 	LateFor string
 
-	closed  int64     // windows that close by then are late
-	closing *DueEntry // the window that the call is for, or nil
-	charged int       // bytes
+	closed       int64     // windows that close by then are late
+	closing      *DueEntry // the window that the call is for, or nil
+	charged      int       // bytes
+	fieldsBefore form.Fields
 }
 
 // Begin begins a call at the time now. Windows that close by the time closed take no more values.
 func (s *State) Begin(now, closed int64) Writing {
 	s.work.begin()
-	s.running = running{closed: closed}
+	s.running = running{closed: closed, fieldsBefore: s.fields}
 	return Writing{Reading: Reading{source: &s.source}, running: &s.running, state: s, now: now}
 }
 
@@ -53,7 +54,10 @@ func (c *Writing) HasChanged() bool { return c.state.work.hasChanged() }
 func (c *Writing) Keep() { c.state.due.noteCall(c.state.work.undo) }
 
 // RollBack undoes the call's changes.
-func (c *Writing) RollBack() { c.state.work.rollBack() }
+func (c *Writing) RollBack() {
+	c.state.work.rollBack()
+	c.state.fields = c.fieldsBefore
+}
 
 // Now returns the processor's clock as the call sees it.
 func (c *Writing) Now() time.Time { return form.Time(c.now) }

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/runnelmq/runnel/internal/processor/cache"
+	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/internal/processor/tables"
@@ -27,7 +28,7 @@ func ViewOf(take func() (Snapshot, error), fn func(*tables.Reading) error) error
 		if err != nil {
 			return err
 		}
-		reading := tables.NewReading(snapshot.schema, snapshot.State, snapshot.lookups)
+		reading := tables.NewReading(snapshot.schema, snapshot.State, snapshot.lookups, snapshot.fields)
 		err = snapshot.read(&reading, fn)
 		if !errors.Is(reading.Err(), cache.ErrEnded) {
 			return err
@@ -40,6 +41,7 @@ type Snapshot struct {
 	State   cache.Snapshot
 	lookups cache.Snapshot // nil if there are none, or they were not asked for
 	schema  *tables.Schema
+	fields  form.Fields
 }
 
 // Close releases the snapshot.
@@ -84,7 +86,7 @@ func (t *Task) snapshotAt(s *status.Status, withLookups bool) (Snapshot, error) 
 	if err != nil {
 		return Snapshot{}, err
 	}
-	snapshot := Snapshot{State: state, schema: s.Program.Schema}
+	snapshot := Snapshot{State: state, schema: s.Program.Schema, fields: s.Checkpoint.Fields}
 	if withLookups && s.Program.HasLookups() {
 		if snapshot.lookups, err = s.Lookups.Snapshot(); err != nil {
 			state.Close()

@@ -1,11 +1,10 @@
-package usercode
+package exactjson
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -24,7 +23,7 @@ type ring struct {
 func (*ring) IsZero() bool { return true }
 
 // Text that JSON changes is told from text that only looks so, and the types in interfaces are checked too.
-func TestCheckValue(t *testing.T) {
+func TestMarshalChecksTextAndInterfaces(t *testing.T) {
 	const bad, notUTF8, none = "a\xffb", "not UTF-8", "<nil>"
 	cycle := &ring{Text: "\ufffd"}
 	cycle.Next = cycle
@@ -55,25 +54,22 @@ func TestCheckValue(t *testing.T) {
 			Skipped string `json:"-"`
 		}{"\ufffd", bad}, none},
 
-		{partial{}, "field sum "},
-		{map[string]any{"a": []any{partial{}}}, "field sum "},
-		{struct{ Err error }{errors.New("lost")}, "in Err: JSON drops the field s "},
+		{map[string]any{"a": []any{partial{Count: 1}}}, none},
+		{map[string]any{"a": []any{partial{sum: 1}}}, "field sum "},
+		{struct{ Err error }{errors.New("lost")}, "field s of errors.errorString"},
 		{&struct {
 			N     big.Int
 			Extra any
-		}{Extra: stamped{}}, "field Count "},
+		}{Extra: stamped{Count: 1}}, "field Count "},
 	} {
-		data, err := json.Marshal(c.value)
-		if err == nil {
-			err = JSONTypeOf(reflect.TypeOf(c.value)).CheckValue(c.value, data)
-		}
+		data, err := Marshal(c.value)
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("case %d, %s: got %v, want %q", i, data, err, c.want)
 		}
 	}
 }
 
-func BenchmarkCheckValue(b *testing.B) {
+func BenchmarkLoss(b *testing.B) {
 	type order struct {
 		Customer string
 		Cents    int
@@ -91,7 +87,7 @@ func BenchmarkCheckValue(b *testing.B) {
 		})
 		b.Run(name+"/check", func(b *testing.B) {
 			for b.Loop() {
-				_ = JSONTypeOf(reflect.TypeOf(value)).CheckValue(value, data)
+				_ = Loss(value, data)
 			}
 		})
 	}

@@ -1,4 +1,4 @@
-package usercode
+package exactjson
 
 import (
 	"encoding/json"
@@ -13,7 +13,7 @@ func CheckExported(value any, data []byte) error {
 	if _, decidesItself := value.(json.Marshaler); decidesItself || string(data) != "{}" {
 		return nil
 	}
-	if implements(reflect.TypeOf(value), false, jsonMarshalerTo) {
+	if (use{of: reflect.TypeOf(value)}).implements(jsonMarshalerTo) {
 		return nil
 	}
 	v := reflect.ValueOf(value)

@@ -1,6 +1,6 @@
 //go:build goexperiment.jsonv2
 
-package usercode
+package exactjson
 
 import (
 	"encoding/json/v2"
