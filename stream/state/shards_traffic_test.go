@@ -85,8 +85,9 @@ func busiest(all []traffic, fn func()) (requests, bytes int64) {
 
 // With four shards for each instance, an instance has as many requests in a large group as in a small one. With -long -v, this prints
 // the rows of the table in bench/results/processors.md.
+//
+// It runs alone, since the end of any other test reads the stacks of all goroutines, and the largest group has very many.
 func TestTrafficOfShards(t *testing.T) {
-	t.Parallel()
 	for _, instances := range kit.Size([]int{2}, []int{4, 16, 64}) {
 		inBubble(t, false, func(r *rig) {
 			server := kit.Must(wire.Serve(r.eng, nil, &wire.Options{MaxConnections: 100_000}))(r)
