@@ -3,6 +3,8 @@ package processor
 import (
 	"context"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/instance"
@@ -21,8 +23,32 @@ func eraseIn(ctx context.Context, t *task.Task, keys []string) error {
 	return erase(ctx, t.Instance(), keys, []*task.Task{t}, nil)
 }
 
+// deleteAheadOfInput deletes keys, and waits for the input whose handlers may write them again. unhandled says why it has given up.
+// The deletion comes first, so that the keys are gone while a backlog is worked off, and cannot keep a handler stuck.
+func deleteAheadOfInput(ctx context.Context, keys []string, own []*task.Task) (unhandled, _ error) {
+	for _, t := range own {
+		if err := t.Writer.Delete(ctx, keys); err != nil {
+			return nil, t.Host.About(err)
+		}
+	}
+	causes := make([]error, len(own))
+	var waits sync.WaitGroup
+	for i, t := range own {
+		waits.Go(func() { causes[i] = t.AwaitInputsForErasure(ctx) })
+	}
+	waits.Wait()
+	if first := slices.IndexFunc(causes, func(cause error) bool { return cause != nil }); first >= 0 {
+		return causes[first], own[first].WithReason(ctx, ctx.Err())
+	}
+	return nil, nil
+}
+
 // erase erases keys in the shards that this instance owns, and checks that the others have done so too.
 func erase(ctx context.Context, in *instance.Instance, keys []string, own, others []*task.Task) error {
+	unhandled, err := deleteAheadOfInput(ctx, keys, own)
+	if err != nil {
+		return err
+	}
 	erasures := map[*task.Task]int64{}
 	ends := map[*task.Task]int64{} // later values are new ones
 	for _, t := range own {
@@ -46,6 +72,10 @@ func erase(ctx context.Context, in *instance.Instance, keys []string, own, other
 		if err := t.AwaitPurge(ctx, erasure); err != nil {
 			return err
 		}
+	}
+	if unhandled != nil {
+		return fmt.Errorf("%w: the keys are erased for now, but the handlers of unread input can write them again: %v",
+			stream.ErrNotErased, unhandled)
 	}
 	for _, t := range others {
 		var err error

@@ -202,16 +202,20 @@ func (p *Processor) Drain(ctx context.Context) error {
 }
 
 // Erase deletes the given keys from all tables, windows, timers and joins, and the longer keys that Key makes from them: erasing
-// "ann" erases Key("ann", "x"). It then removes their old values from the state topic and from this instance's cache, and returns nil
-// only if none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect
-// a day's keys for one call. Call CatchUp first, or the handlers of unread records may write the keys again; Erase logs a warning then.
+// "ann" erases Key("ann", "x"). It waits for the input that was there at the call, whose handlers may write the keys again, and
+// deletes them once more. It then removes their old values from the state topic and from this instance's cache, and returns nil only if
+// none is left there. Standbys do the same for their caches once they have caught up. It may rewrite the whole state, so collect a day's
+// keys for one call.
+//
+// If the input does not advance for a minute, Erase does the rest without it, and returns stream.ErrNotErased with the offsets that are
+// left. An instance without inputs does so at once if any record is unread.
 //
 // It also erases the keys in a cache that this instance has kept aside; see Config.Dir. Other instances delete such a cache as a whole.
 //
 // The keys themselves stay in tombstones for some time. Inputs, outputs, dead letters and late records are topics of their own; see
 // [the page on erasing data].
 //
-// A cluster compacts when its settings say so, and until then the call returns stream.ErrNotErased. After that or any other error,
+// A cluster compacts when its settings say so, and until then the call returns stream.ErrNotErased too. After that or any other error,
 // another call does the rest. Other errors: those of Update and of stream.Engine.Compact.
 //
 // [the page on erasing data]: https://github.com/runnelmq/runnel/blob/main/docs/operating/erase.md

@@ -257,9 +257,11 @@ func TestCatchUpWhileAnInputIsUnknown(t *testing.T) {
 }
 
 // format returns that of the last checkpoint.
-func (r *rig) format() int {
+func (r *rig) format() int { return r.checkpoint().Format }
+
+func (r *rig) checkpoint() form.Checkpoint {
 	records := r.read(stateTopic)
-	return kit.Must(form.ParseCheckpoint(records[len(records)-1].Value))(r).Format
+	return kit.Must(form.ParseCheckpoint(records[len(records)-1].Value))(r)
 }
 
 // A forgotten call of Handle loses no result, whether the window is open before the drain or is opened by it.

@@ -1,7 +1,6 @@
 package state_test
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -86,24 +85,6 @@ func TestScriptYieldsToTheService(t *testing.T) {
 			kit.Advance(30 * time.Second)
 			s.mustUpdate(func(*state.Tx) {})
 		}
-	})
-}
-
-func TestEraseBeforeUnreadInput(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		r.send("ann", 1)
-		p := r.start(summing)
-		kit.Check(r, p.CatchUp(r.Context()))
-		kit.Check(r, p.Erase(r.Context(), "ann"))
-		kit.Eq(r, "warnings", r.log.Count("overtake"), 0)
-		p.stop()
-		r.send("ann", 1)
-		s := r.start(script)
-		ctx, cancel := context.WithTimeout(r.Context(), time.Second)
-		defer cancel()
-		kit.Says(r, s.CatchUp(ctx), context.DeadlineExceeded, "no instance with inputs")
-		kit.Check(r, s.Erase(r.Context(), "ann"))
-		kit.Contains(r, r.log.String(), "Erase may overtake unread input", "events-0 offset 1")
 	})
 }
 

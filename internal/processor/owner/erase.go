@@ -8,15 +8,32 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/tables"
-	"github.com/runnelmq/runnel/internal/processor/unread"
 	"github.com/runnelmq/runnel/stream"
 )
 
+// Delete is Erase in the state alone. It counts no erasure, so no cache is rewritten for it.
+func (w *Writer) Delete(ctx context.Context, keys []string) error {
+	for len(keys) > 0 {
+		var done int
+		if err := w.Update(ctx, func(_ context.Context, c *Call) error {
+			done = c.erase(keys)
+			return nil
+		}); err != nil {
+			return err
+		}
+		keys = keys[done:]
+	}
+	return nil
+}
+
+// erase deletes as much of some keys as fits into a transaction, and returns how many of them are done.
+func (c *Call) erase(keys []string) (done int) {
+	c.isErasing = true
+	return c.Erase(keys, min(form.MaxBatchBytes, c.term.host.txnSize.Limit()))
+}
+
 // Erase deletes keys, and all that begin with them as parts, in the state. It returns the erasure's number in the checkpoints.
 func (w *Writer) Erase(ctx context.Context, keys []string) (int64, error) {
-	if err := unread.CheckAllRead(ctx, w.host.Host); err != nil && ctx.Err() == nil {
-		w.host.Logger.Warn("Erase may overtake unread input, whose handlers can write the keys again; call CatchUp first", "cause", err)
-	}
 	for {
 		if erasure, err := w.commitErasure(ctx, keys); !errors.Is(err, errKeptBehind) {
 			return erasure, err
@@ -55,8 +72,7 @@ func (w *Writer) commitErasure(ctx context.Context, keys []string) (erasure int6
 			if kept.Taken() != taken || isDatedEarlier {
 				return errKeptBehind
 			}
-			done = c.Erase(left, min(form.MaxBatchBytes, w.host.txnSize.Limit()))
-			c.isErasing = true
+			done = c.erase(left)
 			if done == len(left) {
 				c.erasedAt = next
 			}

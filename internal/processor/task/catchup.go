@@ -46,14 +46,20 @@ func (t *Task) WithReason(ctx context.Context, err error) error {
 }
 
 // AwaitInputs is CatchUp for a caller that has been checked, and adds the reason to an error by itself.
-func (t *Task) AwaitInputs(ctx context.Context) error { return t.awaitInputs(ctx, false) }
+func (t *Task) AwaitInputs(ctx context.Context) error {
+	return t.awaitInputs(ctx, false, func([]unread.Range) {})
+}
 
 // AwaitInputsAsOwner is AwaitInputs, but returns a fault.NotOwner once the instance is a standby.
-func (t *Task) AwaitInputsAsOwner(ctx context.Context) error { return t.awaitInputs(ctx, true) }
+func (t *Task) AwaitInputsAsOwner(ctx context.Context) error {
+	return t.awaitInputs(ctx, true, func([]unread.Range) {})
+}
 
-func (t *Task) awaitInputs(ctx context.Context, needsOwner bool) error {
+// awaitInputs calls noteLeft with what is left to read, at first and after each advance.
+func (t *Task) awaitInputs(ctx context.Context, needsOwner bool, noteLeft func([]unread.Range)) error {
 	h := t.Host
 	left, err := t.awaitEnds(ctx)
+	noteLeft(left)
 	var leastWait time.Duration
 	for idleWaits := 0; err == nil && len(left) > 0; {
 		limited, cancel := context.WithTimeout(ctx, max(ProbeBackoff.After(idleWaits+1), leastWait))
@@ -69,6 +75,7 @@ func (t *Task) awaitInputs(ctx context.Context, needsOwner bool) error {
 			return h.NotOwner()
 		}
 		if hasAdvanced {
+			noteLeft(left)
 			idleWaits = 0
 			continue
 		}

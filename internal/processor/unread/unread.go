@@ -11,7 +11,6 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/instance"
-	"github.com/runnelmq/runnel/internal/processor/poll"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,21 +26,6 @@ func (e Error) Error() string {
 type Range struct {
 	In        stream.TopicPartition
 	From, End int64
-}
-
-// CheckAllRead returns nil if the state has all committed records of its inputs. Errors: Error; any that keeps it from knowing.
-func CheckAllRead(ctx context.Context, h *instance.Host) error {
-	ctx, cancel := context.WithTimeout(ctx, poll.Patience)
-	defer cancel()
-	s := h.Monitor.Read()
-	if s.State == nil {
-		return cache.ErrEnded
-	}
-	left, err := OfInputs(ctx, h, &s)
-	if err != nil {
-		return err
-	}
-	return CheckEmpty(ctx, h, left)
 }
 
 // OfInputs returns the ranges of all inputs of a state that is loaded.
