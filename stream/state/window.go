@@ -15,7 +15,8 @@ import (
 // handler then gets the final value, and it is deleted. Set Size, or Months, or Gap with Merge. All durations are whole
 // milliseconds.
 //
-// Size, Step, Months, Gap and Location cannot change while windows of the name are open. Grace can.
+// Size, Step, Months, Gap and Location cannot change while windows of the name are open, and nor can the zone that time.Local stands
+// for. Grace can change, and time.Local can be replaced by the same zone under its name.
 type Window[V any] struct {
 	// Name has 1 to 255 bytes.
 	Name string

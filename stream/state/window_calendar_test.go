@@ -125,14 +125,26 @@ func TestSessionsThatMayOutlastTheirDay(t *testing.T) {
 }
 
 // The machine's zone has one name everywhere, so only the open windows show that it has changed.
-func TestWarningOfAnotherLocalZone(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		for i, hours := range []int{1, 1, 0} {
-			local := time.FixedZone("Local", hours*3600)
-			in := r.start(windowing(state.Window[int64]{Name: "days", Size: day, Location: local}))
+func TestAnotherLocalZone(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		start := func(name string, hours int) *instance {
+			return r.start(windowing(state.Window[int64]{Name: "days", Size: day, Location: time.FixedZone(name, hours*3600)}))
+		}
+		count := func(name string, hours int) {
+			in := start(name, hours)
 			kit.Check(r, in.Wait(r.Context(), r.send("ann", 1)))
 			in.stop()
-			kit.Eq(r, "warnings", r.log.Count("does not fit its Location"), i/2)
 		}
+		count("Local", 1)
+		count("Local", 1)
+		kit.Says(r, start("Local", 0).wait(), stream.ErrInvalidConfig, `does not fit its Location "Local"`)
+		kit.Says(r, start("Europe/London", 0).wait(), stream.ErrInvalidConfig, "Location Local are open")
+		count("Europe/Berlin", 1) // the way out that the error names
+
+		in := start("Europe/Berlin", 2) // a new law stops no processor
+		in.drain()
+		kit.Eq(r, "warnings", r.log.Count("whose rules have changed"), 1)
+		kit.Eq(r, "results", len(r.read(out.Topic)), 1)
+		kit.Eq(r, "billed", r.billed(), 3)
 	})
 }

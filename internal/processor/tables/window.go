@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -16,6 +17,7 @@ import (
 type windowKind struct {
 	Window
 	shapeKey, shape string
+	fitsOpen        bool // see checkZone
 	hasWarned       bool // see canRollUp
 }
 
@@ -29,37 +31,65 @@ func (c *Writing) windowKind(w Window) *windowKind {
 		return nil
 	}
 	k := &windowKind{Window: w, shapeKey: form.ShapeKey(w.Name), shape: w.shape()}
+	if err := c.checkZone(k); err != nil {
+		c.Reading.Fail(err)
+		return nil
+	}
 	c.state.windows[w.Name] = k
-	c.warnOfOtherZone(w)
 	return k
 }
 
-// warnOfOtherZone warns if an open window does not lie where its Location would put it now. The shape has only the zone's name, which is
-// "Local" on every machine.
-func (c *Writing) warnOfOtherZone(w Window) {
-	if w.Location == nil {
-		return
+// checkZone returns an error if an open window does not lie where its Location would put it now. The shape cannot show that, since it
+// has only the zone's name, which for time.Local is the same on every machine.
+//
+// A zone such as Europe/Berlin changes only with the law, and no program could go back to its old rules. So it gets a warning.
+func (c *Writing) checkZone(k *windowKind) error {
+	if k.Location == nil {
+		return nil
 	}
+	open, isMisplaced := c.findMisplaced(k.Window)
+	k.fitsOpen = !isMisplaced
+	stored, _ := c.state.work.peek(k.shapeKey) // latestClosed meets an error again
+	if _, isSameShape := form.ClosedOf(stored, k.shape); !isMisplaced || (stored != nil && !isSameShape) {
+		return nil // latestClosed refuses another shape
+	}
+	if !strings.Contains(k.Location.String(), "/") {
+		return fault.Invalid("%s has an open window from %s to %s, which does not fit its Location %q; if the machine's zone has "+
+			"changed, name the old one with time.LoadLocation; to delete the open windows instead, %s", describe(form.KindWindow, k.Name),
+			form.FormatTime(form.Millis(open.Start)), form.FormatTime(form.Millis(open.End)), k.Location, c.state.schema.Advice.Drop(k.Name))
+	}
+	const message = "an open window does not fit its Location, whose rules have changed, so its period can get two results"
+	c.state.schema.WarnOnce(message+k.Name, message, "window", kafka.Printable(k.Name), "location", k.Location.String(),
+		"start", open.Start, "end", open.End)
+	return nil
+}
+
+// findMisplaced returns the first open window of a name, and reports whether w has no window with those bounds.
+func (c *Writing) findMisplaced(w Window) (open Due, isMisplaced bool) {
 	key, _ := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, w.Name, ""))) // the call meets an error again
 	if key == "" {
-		return
+		return open, false
 	}
 	stored, _ := c.state.work.peek(key)
 	entry, err := form.ParseEntry(stored)
 	if err != nil {
-		return
+		return open, false
 	}
 	_, rest, _ := form.SplitKey(key)
-	open := w.describeEntry(rest, entry)
+	open = w.describeEntry(rest, entry)
 	for start, end := range w.containing(form.Millis(open.Start)) {
 		if start == form.Millis(open.Start) && end == form.Millis(open.End) {
-			return
+			return open, false
 		}
 	}
-	const message = "an open window does not fit its Location, so a period can get two results; if the machine's zone has changed, " +
-		"name the old one with time.LoadLocation"
-	c.state.schema.WarnOnce(message+w.Name, message, "window", kafka.Printable(w.Name), "location", w.Location.String(),
-		"start", open.Start, "end", open.End)
+	return open, true
+}
+
+// namesLocal reports whether k only gives a name to the zone that a stored shape calls Local.
+func (k *windowKind) namesLocal(stored form.Shape) bool {
+	local := k.Window
+	local.Location = time.FixedZone("Local", 0)
+	return k.fitsOpen && stored.Text == local.shape()
 }
 
 // checkShapes refuses a program whose handlers would get windows of another shape than they expect.
@@ -67,8 +97,11 @@ func (s *State) checkShapes() error {
 	c := s.Begin(form.None, form.None)
 	defer c.RollBack()
 	for _, h := range s.schema.Handled {
-		if h.Kind == form.KindWindow {
-			c.latestClosed(c.windowKind(h.Window))
+		if h.Kind != form.KindWindow {
+			continue
+		}
+		if k := c.windowKind(h.Window); k != nil {
+			c.latestClosed(k)
 		}
 	}
 	return c.Reading.err
@@ -94,7 +127,7 @@ func (c *Writing) latestClosed(k *windowKind) int64 {
 
 	open, err := cache.First(c.state.work, cache.Prefixed(form.Key(form.KindWindow, k.Name, "")))
 	c.Reading.Fail(err)
-	if open != "" && stored != nil { // an import may have brought windows without their shape
+	if open != "" && stored != nil && !k.namesLocal(shape) { // an import may have brought windows without their shape
 		c.Reading.Fail(fault.Invalid("%s has %s, but windows with %s are open; let those close first, or choose another Name for it; "+
 			"to delete them instead, %s", describe(form.KindWindow, k.Name), k.shape, shape.Text, c.state.schema.Advice.Drop(k.Name)))
 	}
@@ -109,7 +142,7 @@ func (c *Writing) storeShape(k *windowKind, latestClosed int64) {
 // noteClosed keeps the windows up to an end from being opened again.
 func (c *Writing) noteClosed(w Window, end int64) {
 	k := c.windowKind(w)
-	if end > c.latestClosed(k) {
+	if k != nil && end > c.latestClosed(k) {
 		c.storeShape(k, end)
 	}
 }
