@@ -21,6 +21,7 @@ import (
 type Status struct {
 	State      cache.Cache // nil while it is loading
 	Checkpoint form.Checkpoint
+	ShownAt    int64  // the wall time since which State has had Checkpoint
 	TopicID    string // of the state topic
 	Committed  int64  // the number of the checkpoint that State is about to reach, if that is higher
 	Purged     int64  // the checkpoint's Erasures when the caches were last purged

@@ -188,7 +188,11 @@ func (s *Store) Advance(changes *cache.Batch, offset int64, c form.Checkpoint) e
 	}
 
 	s.mark = next
-	s.source.Publish(func(shown *Status) { shown.Checkpoint = c })
+	wall := s.source.Wall()
+	s.source.Publish(func(shown *Status) {
+		shown.Checkpoint = c
+		shown.ShownAt = wall
+	})
 	if c.Erasures != next.Purged {
 		chans.Signal(s.erased)
 	}
@@ -214,10 +218,12 @@ func (s *Store) digest(ctx context.Context) (d form.Digest, _ error) {
 // Show lets views read the cache. It stays warm until it is hidden.
 func (s *Store) Show(isWarm bool) {
 	s.dir.noteLoaded(s.cache)
+	wall := s.source.Wall()
 	s.source.Publish(func(shown *Status) {
 		shown.State = s.cache
 		shown.IsWarm = shown.IsWarm || isWarm
 		shown.Checkpoint = s.mark.Checkpoint
+		shown.ShownAt = wall
 		shown.TopicID = s.mark.TopicID
 		shown.StateLeft = 0
 	})

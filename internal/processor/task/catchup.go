@@ -105,6 +105,7 @@ func (t *Task) awaitInputs(ctx context.Context, needsOwner bool, noteLeft func([
 // awaitEnds returns what is left to read of all inputs. It waits for the state, and through outages.
 func (t *Task) awaitEnds(ctx context.Context) ([]unread.Range, error) {
 	h := t.Host
+	isPresent := false // the state is known to be one that the log has
 	for failures := 1; ; failures++ {
 		loaded, err := h.Monitor.AwaitState(ctx)
 		if err != nil {
@@ -113,7 +114,13 @@ func (t *Task) awaitEnds(ctx context.Context) ([]unread.Range, error) {
 		if loaded.IsElsewhere() {
 			return nil, h.NotOwnerAt(&loaded)
 		}
-		left, err := unread.OfInputs(ctx, h, &loaded)
+		var left []unread.Range
+		if isPresent {
+			left, err = unread.OfInputs(ctx, h, &loaded)
+		} else if _, err = t.awaitPresentHistory(ctx, loaded.Checkpoint); err == nil {
+			isPresent = true
+			continue // with the state that is shown now
+		}
 		if !fault.IsOutage(err) && !fault.IsAny(err, cache.ErrEnded, stream.ErrUnknownTopic) {
 			return left, err
 		}

@@ -5,7 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/processor/fault"
+	"github.com/runnelmq/runnel/internal/processor/follower"
+	"github.com/runnelmq/runnel/internal/processor/form"
+	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/status"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -76,16 +80,46 @@ func (t *Task) AwaitRecord(ctx context.Context, receipt stream.Receipt) error {
 	t.Writer.BeginWait()
 	defer t.Writer.EndWait()
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
-	isHandled := false
-	err := t.Host.Monitor.Await(ctx, func(s *status.Status) bool {
-		offset, isKnown := s.Position(tp)
-		isHandled = isKnown && offset > receipt.Offset
-		return isHandled || s.IsDrained()
-	})
-	if err == nil && !isHandled {
-		return fault.ErrDrained
+	for failures := 1; ; failures++ {
+		var shown follower.Status
+		isHandled := false
+		err := t.Host.Monitor.Await(ctx, func(s *status.Status) bool {
+			shown = s.Status
+			offset, isKnown := s.Position(tp)
+			isHandled = isKnown && offset > receipt.Offset
+			return isHandled || s.IsDrained()
+		})
+		switch {
+		case err != nil:
+			return err
+		case !isHandled:
+			return fault.ErrDrained
+		case form.Millis(receipt.Timestamp) <= shown.ShownAt:
+			return nil
+		}
+
+		// The state seems to be older than the record that it has. Either a clock is fast, or a restore has given the offset out again.
+		isLatest, err := t.awaitPresentHistory(ctx, shown.Checkpoint)
+		if isLatest || (err != nil && !fault.IsOutage(err)) {
+			return err
+		}
+		if err != nil && !chans.Sleep(ctx, instance.RetryBackoff.After(failures)) {
+			return fmt.Errorf("%w: %v", ctx.Err(), err)
+		}
 	}
-	return err
+}
+
+// awaitPresentHistory reports whether a checkpoint that views see is the log's latest, and otherwise waits until they see another. A
+// server can be restored while the instance runs, which then shows a state that the log has lost, until it notices that.
+func (t *Task) awaitPresentHistory(ctx context.Context, shown form.Checkpoint) (isLatest bool, _ error) {
+	if !t.Host.IsRemote {
+		return true, nil
+	}
+	last, err := t.Host.Source.Last(ctx)
+	if err != nil || last.Checkpoint.ID == shown.ID {
+		return err == nil, err
+	}
+	return false, t.Host.Monitor.Await(ctx, func(s *status.Status) bool { return s.State == nil || s.Checkpoint.ID != shown.ID })
 }
 
 // NotRead returns the error for a receipt of a topic that the processor does not read.
