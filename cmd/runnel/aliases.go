@@ -186,7 +186,7 @@ var flagsForFields = strings.NewReplacer(
 	"MoveOptions.SkipQueues", "--skip-queues",
 	"MaxRequestBytes is", "--max-request-size is",
 	" (ImportOptions.Replace)", "", " (ImportOptions.Force)", "", " (ImportOptions.Table)", "", " (ImportOptions)", "",
-	" (ImportOptions.Keep)", "", "--keep (Keep)", "--keep", "--drop (Drop)", "--drop", "--recompute (Recompute)", "--recompute",
+	" (ImportOptions.AllowReturned)", "", "--keep (Keep)", "--keep", "--drop (Drop)", "--drop", "--recompute (Recompute)", "--recompute",
 	"Remote.Keep", "--remote-keep",
 	"Remote.Name", "--remote-name",
 	"Remote.Move", "--remote-move",

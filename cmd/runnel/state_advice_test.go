@@ -128,7 +128,8 @@ func (f *figures) read(ctx context.Context, p *state.Processor) error {
 // command runs a command line with the placeholders of advice, and returns its output.
 func (d *deployment) command(line string, status int) (output string) {
 	d.t.Helper()
-	line = strings.NewReplacer("DIR", d.dir, "BROKER", d.broker, "CACHE", "cache", "TABLES", "balances", "FILE", "old.jsonl").Replace(line)
+	line = strings.NewReplacer("DIR", d.dir, "BROKER", d.broker, "CACHE", "cache", "FILE", "old.jsonl",
+		"TABLES", "balances", "OTHERS", "totals,sums").Replace(line)
 	if strings.Contains(line, "--servers") {
 		d.withEngine(func() { output = d.expect(line, status) })
 		return output

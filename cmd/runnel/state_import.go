@@ -68,7 +68,7 @@ func stateImport(a *app) *cobra.Command {
 	im := &stateImporter{a: a}
 	c := dirCommand("import", stateImportHelp,
 		`runnel state import ./data --processor meter --file meter.jsonl --replace
-runnel state import ./data --processor ledger --file ledger.jsonl --replace --recompute --keep accounts,postings
+runnel state import ./data --processor ledger --file ledger.jsonl --replace --recompute --keep accounts --drop totals
 runnel state import ./data --processor meter --file meter.jsonl --replace --shards 4 --by-key totals,hourly --copy seen
 runnel state import ./data --processor meter --file totals.csv --table totals --key-field customer --value-field total`,
 		im.run)
@@ -81,8 +81,9 @@ runnel state import ./data --processor meter --file totals.csv --table totals --
 	f.BoolVar(&req.Force, "force", false, "import even if that loses or repeats work")
 	f.BoolVar(&im.dryRun, "dry-run", false, "only check the file, and say what the import would do")
 	namesFlag(c, &req.Drop, "drop", "leave out the tables, windows, timers and joins of these `names`")
-	f.BoolVar(&req.Recompute, "recompute", false, "leave out the positions, the clock and all but --keep, so that all input is handled again")
+	f.BoolVar(&req.Recompute, "recompute", false, "handle all input again; name each table, window, timer and join in --keep or --drop")
 	namesFlag(c, &req.Keep, "keep", "with --recompute, the `names` of the tables to keep")
+	f.BoolVar(&req.AllowReturned, "allow-returned", false, "recompute even if dead letters that were produced again may count twice")
 	f.BoolVar(&req.ResetClock, "reset-clock", false, "let the clock begin again with the next record")
 	f.Func("clock", "set the clock to this `time`", func(s string) error {
 		ms, err := notation.ParseTime(s)

@@ -22,8 +22,8 @@ var (
 	ErrLate error = fault.ErrLate
 	// ErrDrained means that a record or an Update has come after Processor.Drain. ImportOptions.ResetClock undoes a drain.
 	ErrDrained error = fault.ErrDrained
-	// ErrImportConflict means that the target of Import has a state, that the source has gone on since its export, or that a split
-	// would leave unread records in the wrong shards.
+	// ErrImportConflict means that the target of Import has a state, that the source has gone on since its export, that a split
+	// would leave unread records in the wrong shards, or that the options of a Recompute leave something open.
 	ErrImportConflict error = repair.ErrConflict
 )
 

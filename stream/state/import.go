@@ -15,12 +15,16 @@ import (
 
 // ImportOptions configures Import. The zero value imports a whole export into a name that has no state.
 type ImportOptions struct {
-	// Drop leaves out the tables, windows, timers and joins of these names. A name that the file lacks is an error.
+	// Drop leaves out the tables, windows, timers and joins of these names. A name that the file lacks is an error, except with Recompute.
 	Drop []string
-	// Recompute leaves out the positions, the clock, and all that Keep does not name. The processor then handles its inputs again
-	// from their oldest records, and repeats its output. Keep the tables that only Update writes.
+	// Recompute leaves out the positions and the clock. The processor then handles its inputs again from their oldest records, and
+	// repeats its output. Each table, window, timer and join that has entries must be named: in Keep if only Update writes it, and in
+	// Drop if the handlers compute it.
 	Recompute bool
 	Keep      []string
+	// AllowReturned lets Recompute go ahead although the processor has made dead letters. One that was produced to its input again is
+	// there twice, and counts twice if the original succeeds too. A handler can tell the copy by its header __dlq.errors.offset.
+	AllowReturned bool
 	// Table says that the file is no export, but has only lines such as {"key":"ann","value":12}, for the table of this name. A line
 	// can name another "table". A key expires only if its line has a time as "due".
 	Table string

@@ -160,7 +160,7 @@ func TestImportOfAPassedExport(t *testing.T) {
 		r.wantRefused(`{"key":"a","value":1}`, state.ImportOptions{Replace: true, Table: "sums"}, state.ErrImportConflict, "would be lost")
 		r.config.Name = "q"
 		r.wantRefused(file, state.ImportOptions{}, state.ErrImportConflict, "has committed changes")
-		kit.Contains(r, r.mustImport(file, state.ImportOptions{Recompute: true, DryRun: true}), "lacks the last", "erase them again")
+		kit.Contains(r, r.mustImport(file, state.ImportOptions{Recompute: true, Drop: []string{sums.Name}, DryRun: true}), "lacks the last", "erase them again")
 		r.config.Name = "p"
 		kit.Contains(r, r.mustImport(file, force), "handled again", "erase them again")
 		r.wantTotal(15)
@@ -199,8 +199,12 @@ func TestImportRecomputes(t *testing.T) {
 		o := state.ImportOptions{Replace: true, Keep: []string{limits.Name}}
 		r.wantRefused(r.export(), o, stream.ErrInvalidConfig, "needs --recompute")
 		o.Recompute = true
-		r.wantRefused(without(r.export(), `"input"`), o, state.ErrImportConflict, `no input from which ["sums"]`)
-		kit.Contains(r, r.mustImport(r.export(), o), "events-0: the oldest records have been removed", `["sums"] begin empty`)
+		r.wantRefused(r.export(), state.ImportOptions{Replace: true, Recompute: true}, state.ErrImportConflict, `["sums" "limits"]`)
+		r.wantRefused(r.export(), o, state.ErrImportConflict, `what becomes of ["sums"]`)
+		o.Drop = []string{sums.Name, limits.Name}
+		r.wantRefused(r.export(), o, stream.ErrInvalidConfig, "a name in common")
+		o.Drop = []string{sums.Name, "a timer without entries"}
+		kit.Contains(r, r.mustImport(r.export(), o), "events-0: the oldest records have been removed")
 		in = r.start(reporting)
 		kit.Advance(5 * time.Minute)
 		in.wantSums("a:2")
@@ -209,18 +213,39 @@ func TestImportRecomputes(t *testing.T) {
 	})
 }
 
-// A dead letter that was produced again is in the input twice.
+// A dead letter that was produced again is in the input twice, so an import asks first. The handler can skip the copy.
 func TestImportRecomputesAfterDeadLetters(t *testing.T) {
-	onEngine(t, func(r *rig) {
-		for _, hasLetter := range []bool{false, true} {
-			in := r.start(summing)
-			if hasLetter {
-				streamtest.Produce(r, r.eng, events.Topic, "no JSON")
-			}
-			kit.Check(r, in.Wait(r.Context(), r.send("a", 1)))
+	everywhere(t, func(r *rig) {
+		run := func(rejects, skips func(e record) bool, want string) {
+			in := r.start(func(p *state.Processor) {
+				events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error {
+					switch {
+					case rejects(e):
+						return stream.Reject(errBroken)
+					case skips(e):
+						return nil
+					}
+					return addToSum(ctx, tx, e)
+				})
+			})
+			r.settle()
+			in.wantSums(want)
 			in.stop()
-			notes := r.mustImport(r.export(), state.ImportOptions{Replace: true, Recompute: true})
-			kit.Eq(r, "has a note", strings.Contains(notes, "p.dead"), hasLetter)
+		}
+		always, never := func(record) bool { return true }, func(record) bool { return false }
+		isReturned := func(e record) bool { return errorHeader(stream.Record{Headers: e.Headers}, "offset") != "" }
+		r.send("a", 1)
+		run(always, never, "")
+		r.sendTo(nil, 0, stream.Record{Key: []byte("a"), Value: r.read("p.dead")[0].Value, Headers: r.read("p.dead")[0].Headers})
+		run(never, never, "a:1")
+
+		o := state.ImportOptions{Replace: true, Recompute: true, Drop: []string{sums.Name}}
+		for range 2 { // the second export counts no dead letter, but the input is the same
+			o.AllowReturned = false
+			r.wantRefused(r.export(), o, state.ErrImportConflict, "--allow-returned")
+			o.AllowReturned = true
+			r.mustImport(r.export(), o)
+			run(never, isReturned, "a:1")
 		}
 	})
 }

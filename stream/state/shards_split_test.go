@@ -160,7 +160,8 @@ func TestSplitRefuses(t *testing.T) {
 			state.ImportOptions{Table: "t", ByKey: []string{"t"}, Replace: true, Force: true, DryRun: true}), "--by-first-part")
 
 		r.mustImport(file, splitInto(4))
-		r.wantRefused(r.export(), state.ImportOptions{Replace: true, Recompute: true}, state.ErrImportConflict, "without shards")
+		all := []string{sums.Name, daily.Name, reminder.Name, numbers.Name, "pairs"}
+		r.wantRefused(r.export(), state.ImportOptions{Replace: true, Recompute: true, Drop: all}, state.ErrImportConflict, "without shards")
 		r.wantRefused(file, force, invalid, "add --shards 4")
 		r.config.Partitioner = stream.CRC32Partitioner()
 		kit.Says(r, r.startShards(4, everything).run.wait(), invalid, "another one has placed the keys")
@@ -213,7 +214,7 @@ func TestImportsOfShards(t *testing.T) {
 		file := runOnce(6)
 		r.config.Name = "q"
 		kit.Eq(r, "notes of the source", strings.Count(r.mustImport(file, state.ImportOptions{}), "is still there"), 1)
-		r.mustImport(runOnce(7), state.ImportOptions{Replace: true, Recompute: true})
+		r.mustImport(runOnce(7), state.ImportOptions{Replace: true, Recompute: true, Drop: []string{sums.Name}})
 		file = runOnce(3)
 
 		r.config.Name = "whole"

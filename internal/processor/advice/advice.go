@@ -58,7 +58,8 @@ func (a For) ResetClock() string { return a.Rewrite("--reset-clock") }
 
 // Recompute says how to handle all input again.
 func (a For) Recompute() string {
-	return a.Rewrite("--recompute", "--keep", "TABLES") + ", where TABLES are those that only Update writes, if any"
+	return a.Rewrite("--recompute", "--keep", "TABLES", "--drop", "OTHERS") +
+		", where TABLES are those that only Update writes, if any, and OTHERS the tables, windows, timers and joins that the handlers write"
 }
 
 // Split says how to spread the keys over a number of shards, with further flags of the import.

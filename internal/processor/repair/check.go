@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/export"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/follower"
@@ -47,18 +49,35 @@ func isOfProcessor(group stream.GroupInfo) bool {
 	return false
 }
 
-// checkRecomputable names what Recompute leaves out, and refuses that for a processor without inputs.
-func (im *importer) checkRecomputable() error {
-	names := im.file.droppedNames
-	if !im.options.Recompute || len(names) == 0 {
+// checkRecomputable refuses a Recompute until the options say what becomes of all that the input may not give back as it was.
+func (im *importer) checkRecomputable(ctx context.Context) error {
+	if !im.options.Recompute {
 		return nil
 	}
-	if len(im.file.inputs) == 0 && !im.options.Force {
-		return fmt.Errorf("%w: the file has no input from which %q could be computed again; name them in --keep (ImportOptions.Keep), or %s",
-			ErrConflict, names, forceHint)
+	var questions []string
+	if names := im.file.undecided; len(names) > 0 {
+		questions = append(questions, fmt.Sprintf("say what becomes of %q: name those that Update writes in --keep (Keep), since no "+
+			"input brings them back, and those that the handlers compute in --drop (Drop)", names))
 	}
-	im.notef("%q begin empty, also of all that Update has written there", names)
+	if !im.options.AllowReturned && im.hasHadDeadLetters(ctx) {
+		questions = append(questions, "the processor has made dead letters, and one that you have produced again counts twice if its "+
+			"original now succeeds too; let the handler skip the records with the header __dlq.errors.offset if that can happen, and "+
+			"add --allow-returned (ImportOptions.AllowReturned)")
+	}
+	if len(questions) > 0 {
+		return fmt.Errorf("%w: %s", ErrConflict, strings.Join(questions, "; also, "))
+	}
 	return nil
+}
+
+// hasHadDeadLetters also looks at their topic, since an earlier Recompute has reset the count. The import needs no right to that topic,
+// so it ignores errors.
+func (im *importer) hasHadDeadLetters(ctx context.Context) bool {
+	if slices.ContainsFunc(im.file.stages, func(s *stage) bool { return s.header != nil && s.header.Dead > 0 }) {
+		return true
+	}
+	dead, _ := im.describeInput(ctx, im.target.Name+kafka.DeadTopicSuffix)
+	return slices.ContainsFunc(dead.partitions, func(tp stream.TopicPartition) bool { return dead.ends[tp].Offset > 0 })
 }
 
 // checkGroups returns the groups of the target and of the source, unless one of them is running.

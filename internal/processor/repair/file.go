@@ -46,7 +46,7 @@ type file struct {
 	hasMovedKeys bool            // one has gone to a shard that was not split from its own
 
 	entries, dropped int64
-	droppedNames     []string // the first of them
+	undecided        []string // the first names that a Recompute finds in neither Keep nor Drop
 	// futureEntries counts those that are due after a replaced clock that was in the future, such as futureNow.
 	futureEntries int64
 	futureNow     int64
@@ -57,7 +57,11 @@ func newFile(o *Options, wall int64, openStages func(int) ([]*stage, error)) *fi
 		options: o, wall: wall, openStages: openStages,
 		positions: map[stream.TopicPartition]form.Position{}, inputs: map[string]bool{}, unseen: map[string]bool{},
 	}
-	for _, name := range slices.Concat(o.Drop, o.Keep) {
+	expected := o.Drop
+	if o.Recompute { // a misspelt name in Drop leaves the right one undecided
+		expected = o.Keep
+	}
+	for _, name := range expected {
 		f.unseen[name] = true
 	}
 	return f
@@ -154,7 +158,9 @@ func (f *file) takeEntry(line export.Line) error {
 	e := line.Entry
 	if !f.isWanted(e.Declared()) {
 		f.dropped++
-		f.droppedNames = noteName(f.droppedNames, e.Declared())
+		if !slices.Contains(f.options.Drop, e.Declared()) {
+			f.undecided = noteName(f.undecided, e.Declared())
+		}
 		return nil
 	}
 	if f.options.replacesClock() && form.IsJoinClosed(e.Name) {

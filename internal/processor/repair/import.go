@@ -36,6 +36,7 @@ type Options struct {
 	Drop                     []string
 	Recompute                bool
 	Keep                     []string
+	AllowReturned            bool
 	Table                    string
 	ResetClock               bool
 	Clock                    time.Time
@@ -53,8 +54,12 @@ func (o *Options) validate(wall int64) error {
 	switch {
 	case len(o.Keep) > 0 && !o.Recompute:
 		return fault.Invalid("--keep (Keep) needs --recompute (Recompute); to leave out some tables only, use --drop (Drop)")
-	case o.Recompute && (len(o.Drop) > 0 || o.Table != ""):
-		return fault.Invalid("--recompute (Recompute) takes an export, and drops all that --keep (Keep) does not name")
+	case o.AllowReturned && !o.Recompute:
+		return fault.Invalid("--allow-returned (ImportOptions.AllowReturned) needs --recompute (Recompute)")
+	case o.Recompute && o.Table != "":
+		return fault.Invalid("--recompute (Recompute) takes an export")
+	case slices.ContainsFunc(o.Keep, func(name string) bool { return slices.Contains(o.Drop, name) }):
+		return fault.Invalid("--keep (Keep) and --drop (Drop) have a name in common")
 	case !o.Clock.IsZero() && (o.ResetClock || o.Recompute):
 		return fault.Invalid("the clock cannot both begin again and be set to a time")
 	case form.Millis(o.Clock) > wall+time.Minute.Milliseconds():
@@ -136,7 +141,7 @@ func (im *importer) run(ctx context.Context, r io.Reader) error {
 		return err
 	}
 	im.noteChoices()
-	if err := im.checkRecomputable(); err != nil {
+	if err := im.checkRecomputable(ctx); err != nil {
 		return err
 	}
 	targetGroup, sourceGroup, err := im.checkGroups(ctx)

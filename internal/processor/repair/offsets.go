@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/poll"
@@ -72,7 +71,6 @@ func (im *importer) findOffsets(ctx context.Context, old stream.Offsets) (stream
 	}
 	if im.options.Recompute {
 		im.noteRemovedInput(inputs)
-		im.noteDeadLetters(ctx)
 	} else {
 		im.noteMoves(old, offsets)
 	}
@@ -119,15 +117,6 @@ func (im *importer) noteRemovedInput(inputs map[string]input) {
 		}
 	}
 	im.noteOf(cut, "the oldest records have been removed, so the new results will lack them")
-}
-
-// noteDeadLetters notes that the input may have a record twice. The import needs no right to the topic of dead letters, so it ignores errors.
-func (im *importer) noteDeadLetters(ctx context.Context) {
-	topic := im.target.Name + kafka.DeadTopicSuffix
-	dead, _ := im.describeInput(ctx, topic)
-	if slices.ContainsFunc(dead.partitions, func(tp stream.TopicPartition) bool { return dead.ends[tp].Offset > 0 }) {
-		im.notef("if you have produced a letter of %s again, and its record now succeeds too, both count", topic)
-	}
 }
 
 // noteMoves notes the partitions in which the processor continues elsewhere than the source's group is.

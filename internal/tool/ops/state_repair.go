@@ -89,6 +89,8 @@ type StateImportRequest struct {
 	Replace    bool      `json:"replace,omitzero"`
 	Force      bool      `json:"force,omitzero"`
 
+	AllowReturned bool `json:"allow_returned,omitzero"`
+
 	Shards         int      `json:"shards,omitzero"`
 	ByKey          []string `json:"by_key,omitzero"`
 	ByFirstPart    []string `json:"by_first_part,omitzero"`
@@ -134,7 +136,7 @@ func (c stateChanger) importFile(ctx context.Context, b backendClient, req State
 	report, err := staterepair.Import(ctx, b.client, req.Processor, req.Content, staterepair.Options{
 		Drop: req.Drop, Recompute: req.Recompute, Keep: req.Keep, Table: string(req.Table), ResetClock: req.ResetClock, Clock: req.Clock,
 		Shards: req.Shards, ByKey: req.ByKey, ByFirstPart: req.ByFirstPart, Copy: req.Copy,
-		Partitioner: partitioner, AllowMisplaced: req.AllowMisplaced,
+		Partitioner: partitioner, AllowMisplaced: req.AllowMisplaced, AllowReturned: req.AllowReturned,
 		Replace: req.Replace, Force: req.Force, DryRun: !c.execute, Logger: WarningsTo(out),
 	}, progressTo(out))
 	if errors.Is(err, stream.ErrGroupNotEmpty) && !out.inProgram() {
