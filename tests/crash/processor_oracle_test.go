@@ -192,7 +192,7 @@ func (o *procOracle) checkSight(sight procSight) {
 func (o *procOracle) erase(c procCall) {
 	for _, key := range c.Erased {
 		o.erased[key]++
-		o.require(o.erased[key] <= 1+o.notes.erasures[key], "state: key %d is gone, without a call of Erase", key)
+		o.require(o.erased[key] <= 1+2*o.notes.erasures[key], "state: key %d is gone, without a call of Erase", key) // each deletes twice
 		for in := range o.tables {
 			procRemove(&o.tables[in], key)
 			procRemove(&o.windows[in], key)
@@ -309,7 +309,9 @@ func (o *procOracle) replayStep(c procCall, s procStep) {
 	switch s.Verb {
 	case procPut:
 		item := procItem{Key: s.Key, End: math.MaxInt64, Value: s.Value}
-		if keep := o.program.tables[s.In].Keep; keep > 0 {
+		if keep := o.program.tables[s.In].Keep; keep > 0 && c.Kind == procUpdate {
+			item.End, item.isByWall = c.Now+keep.Milliseconds(), true
+		} else if keep > 0 {
 			item.End = time.UnixMilli(c.Now - 1).Add(keep + time.Second).Truncate(time.Second).UnixMilli()
 		}
 		procRemove(&o.tables[s.In], s.Key)
@@ -341,6 +343,8 @@ func (o *procOracle) scan(c procCall, s procStep) (want []procItem) {
 		seen := procItem{Key: item.Key, Value: item.Value}
 		switch {
 		case item.Key < s.Key, s.Verb == procGet && item.Key > s.Key:
+		case item.isByWall && item.End <= c.Wall:
+			procRemove(&o.tables[s.In], item.Key)
 		case item.End <= max(c.Now, o.mayExpire) && !slices.Contains(s.Got, seen):
 			procRemove(&o.tables[s.In], item.Key)
 		default:
@@ -372,7 +376,8 @@ func (o *procOracle) add(c procCall, s procStep) (want []procItem) {
 		others := slices.DeleteFunc(slices.Clone(*open), func(old procItem) bool {
 			isJoined := old.Key == s.Key && (old.Start == span.Start || w.Gap > 0 && old.Start < span.End && old.End > span.Start)
 			if isJoined {
-				joined = procItem{s.Key, min(joined.Start, old.Start), max(joined.End, old.End), joined.Value + old.Value}
+				joined.Start, joined.End = min(joined.Start, old.Start), max(joined.End, old.End)
+				joined.Value += old.Value
 			}
 			return isJoined
 		})

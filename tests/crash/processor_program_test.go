@@ -70,6 +70,8 @@ type procItem struct {
 	Key        int
 	Start, End int64 `json:",omitzero"`
 	Value      string
+
+	isByWall bool // only the oracle sets it, for the key of an Update
 }
 
 type procFlaw string
@@ -225,7 +227,8 @@ func (p *procProgram) register(proc *state.Processor) {
 	}
 	for in, timer := range p.timers {
 		timer.Handle(proc, func(_ context.Context, tx *state.Tx, due state.Due[string]) error {
-			c := procCall{Kind: procTimer, In: in, Due: procItem{slices.Index(procKeys, due.Key), 0, due.At.UnixMilli(), due.Value}}
+			item := procItem{Key: slices.Index(procKeys, due.Key), End: due.At.UnixMilli(), Value: due.Value}
+			c := procCall{Kind: procTimer, In: in, Due: item}
 			c.Steps = []procStep{{Verb: procScan, In: 1}}
 			if rest, ok := strings.CutSuffix(due.Value, procAgain); ok {
 				c.Steps = append(c.Steps, procStep{Verb: procSet, In: in, Key: c.Due.Key, At: due.At.Add(procPeriod).UnixMilli(), Value: rest})
@@ -237,7 +240,7 @@ func (p *procProgram) register(proc *state.Processor) {
 }
 
 func procItemOf(w state.Windowed[string]) procItem {
-	return procItem{slices.Index(procKeys, w.Key), w.Start.UnixMilli(), w.End.UnixMilli(), w.Value}
+	return procItem{Key: slices.Index(procKeys, w.Key), Start: w.Start.UnixMilli(), End: w.End.UnixMilli(), Value: w.Value}
 }
 
 // fire is the handler of a window or a timer. Some of them fail at first.

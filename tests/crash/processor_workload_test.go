@@ -298,6 +298,7 @@ func (op *procOperator) view(ctx context.Context, in *procInstance, follows stri
 		c = procCall{Kind: procView, Now: time.Now().UnixMilli(), Steps: op.program.readAll()}
 		c.look(v)
 		time.Sleep(pause)
+		c.Wall = time.Now().UnixMilli() // keys expire by the time of the first read that meets one
 		for i := range c.Steps {
 			op.program.read(v, &c.Steps[i])
 		}
