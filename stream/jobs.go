@@ -75,6 +75,8 @@ var (
 	ErrUnknownJob error = kafka.ErrUnknownJob
 	// ErrJobCancelled is the context.Cause of a handler whose job has been cancelled.
 	ErrJobCancelled error = kafka.ErrJobCancelled
+	// ErrSignalRefused: the job has another value for a signal of this name, or its job.Await has timed out.
+	ErrSignalRefused error = kafka.ErrSignalRefused
 )
 
 // JobState is the state of a job in a queue. A job is open until it is dead or finished.
@@ -160,6 +162,8 @@ type Job struct {
 	Suspended bool
 	// HasNotes says that an open or dead job has notes, signals or children; see Jobs.Notes and Jobs.Timeline.
 	HasNotes bool
+	// IsUndo says that an open or dead job is an undo, or a descendant of one; see job.Undo.
+	IsUndo bool `json:",omitzero"`
 	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
 	ResultForgotten bool `json:",omitzero"`
 }
@@ -175,6 +179,7 @@ func newJob(j *query.Job) Job {
 	}
 	job.Suspended = status.Is(jobtable.Suspended)
 	job.HasNotes = j.HasNotes
+	job.IsUndo = j.IsUndo
 	if job.Suspended && j.Due == kafka.NoTimestamp {
 		job.Due = time.Time{}
 	}
@@ -328,7 +333,8 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 }
 
 // Cancel durably finishes the selected jobs, and returns their number, even with an error. It also finishes dead jobs, so use it
-// to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo.
+// to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo. Cancel skips open
+// undos and their descendants, unless the filter has a Kind or an Offset. So it is safe to repeat.
 //
 // If a selected job is running, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
 // ignored. Until the handler returns, the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work.

@@ -79,9 +79,9 @@ func newChildJob(c *notes.Child) ChildJob {
 
 // Signal durably stores a note in the open or dead job with this id, and wakes the job if it is suspended. The handler reads the
 // note with Delivery.Saved, even if the signal arrived before the job's first attempt. Only the first signal with a given name
-// counts; a later one changes nothing, and is not an error. Signal keeps none of its arguments.
+// counts, and a repeat with the same bytes is no error. Signal keeps none of its arguments.
 //
-// Errors: ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
+// Errors: ErrSignalRefused; ErrUnknownJob; ErrInvalidRecord unless the name has 1 to 1024 bytes; ErrRecordTooLarge, see MaxJobValue.
 func (j *Jobs) Signal(ctx context.Context, id, name string, value []byte) error {
 	if err := j.check(); err != nil {
 		return err

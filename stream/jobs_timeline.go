@@ -29,7 +29,8 @@ import (
 //	message               unread, or none                           Box, Message; Value while it is unread
 //	change    a step's,   cancelled, replaced, run-now, rewound,    Error is the cause of a cancelling;
 //	          if any      rescheduled, sleep-ended, signal-removed, Until is the new due time;
-//	                      message-removed, step-retried, continued  Count is the number of the new round
+//	                      message-removed, step-retried, continued, Count is the number of the new round
+//	                      held
 //	child     its own     waiting, succeeded, dead, cancelled,      its place; Error, Value
 //	                      replaced, dropped
 //	undo-job  the call's  as for a child, or held                   its place, once it has been enqueued; Error

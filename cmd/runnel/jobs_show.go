@@ -181,7 +181,7 @@ A job with a kind needs a value in JSON.`,
 			req.Value = []byte(value)
 			return run(a, dir, ops.SignalJob, req, func(r ops.Signalled) error {
 				if r.IsRepeat {
-					return a.out.result(r, "job %s has a signal %s already, and keeps that", idCell(r.ID), idCell(r.Name))
+					return a.out.result(r, "job %s has the signal %s with this value already", idCell(r.ID), idCell(r.Name))
 				}
 				return a.out.result(r, "job %s has got the signal %s", idCell(r.ID), idCell(r.Name))
 			})

@@ -133,7 +133,7 @@ func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, stream.ErrInvalidRecord), errors.Is(err, stream.ErrInvalidConfig):
 		http.Error(w, err.Error(), http.StatusBadRequest)
-	case errors.Is(err, job.ErrDead), errors.Is(err, stream.ErrJobCancelled):
+	case errors.Is(err, job.ErrDead), errors.Is(err, stream.ErrJobCancelled), errors.Is(err, stream.ErrSignalRefused):
 		http.Error(w, err.Error(), http.StatusGone)
 	default:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -86,6 +86,7 @@ var (
 	ErrLeaseLost            = &Error{121, 0, "the lease has ended"}
 	ErrUnknownJob           = &Error{UnknownServerError, 0, "unknown job"}
 	ErrJobCancelled         = &Error{UnknownServerError, 0, "the job was cancelled"}
+	ErrSignalRefused        = &Error{UnknownServerError, 0, "the signal is refused"}
 	ErrUnsupported          = &Error{35, 0, "not supported"}
 )
 

@@ -36,14 +36,11 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // Kind.Record with a stream.JobID, and the message goes to that id. The queue enqueues start
 //
 //   - if the id has no open job, and the call then returns once that is durable. As for Enqueue, a dead job does not count;
-//   - or later, if the id's job succeeds without a next round, and has not read the message.
+//   - or later, if the id's job succeeds without a next round or calls Abort, and has not read the message.
 //
 // QueueConfig.DedupWindow does not apply. A message starts at most one job, and several unread messages start only one job at a time. A
-// message starts no job when its job is cancelled or dies. If the job that a message has started does not read it either, the message is
-// logged as for Send.
-//
-// Abort is a cancel too. So if one message makes the handler abort, the messages behind it are dropped, and start no job until
-// they are sent again with new keys. Let the handler skip such a message, or handle each message in a child, which can abort alone.
+// message starts no job when its job dies, or is cancelled from outside or by its deadline. If the job that a message has started does not
+// read it either, the message is logged as for Send.
 //
 // A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, the repeat is accepted. If the
 // dropped message came from Send, the repeat can start a job. Otherwise it only reaches a job that is open.

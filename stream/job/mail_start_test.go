@@ -133,7 +133,6 @@ func TestMessageStartsNoJobAfterACancelOrADeath(t *testing.T) {
 		want string
 	}{
 		"cancel": {stream.Suspend(time.Time{}), "b:b"},
-		"abort":  {job.Abort(errBroken), "b:b"},
 		"death":  {stream.Reject(errBroken), "b:a"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -157,6 +156,31 @@ func TestMessageStartsNoJobAfterACancelOrADeath(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMessagesBehindAnAbortStartAJob(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		for _, text := range []string{"a", "bad", "c", "d", "e"} {
+			r.postOrStart("chat", text, text)
+		}
+		r.handleRefunds()
+		r.run(func(ctx ctxType, j *textJob) error {
+			for i := 0; ; i++ {
+				text, err := job.Receive[string](ctx, fmt.Sprint(i), "box", -1)
+				switch {
+				case errors.Is(err, job.ErrNoSignal):
+					return nil
+				case err != nil:
+					return err
+				case text == "bad":
+					return errors.Join(r.undo(ctx, "refund", "a"), job.Abort(errBroken))
+				}
+				r.record(j.Args + ":" + text)
+			}
+		})
+		r.settled("a:a <a a> c:c c:d c:e")
+		r.wantLog(0, "without reading")
+	})
 }
 
 // A round that has a next round leaves the message to the next round, however it ends. Only the last round makes the message start a job.

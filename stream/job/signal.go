@@ -13,7 +13,7 @@ import (
 
 // Await returns the value of the job's Signal with this name, even if the signal came before the call. Until the signal arrives, Await
 // suspends the job as Sleep does. After the timeout it returns ErrNoSignal; 0: no limit, negative: at once. The timeout counts from the
-// first call. A signal that arrives after the timeout is ignored, even if no worker has run the job since.
+// first call. Signal refuses a signal after the timeout, even if no worker has run the job since.
 //
 // The job needs an id, and is dead without one. A signal that does not fit T fails the attempt with ErrWrongType.
 func Await[T any](ctx context.Context, name string, timeout time.Duration) (value T, err error) {
@@ -44,7 +44,17 @@ func Await[T any](ctx context.Context, name string, timeout time.Duration) (valu
 
 // takeSignal saves the note of Await, with its outcome if it has one by now. It returns the signal, if that is the outcome.
 func (c *call) takeSignal(ctx context.Context, note *callnote.Wait, timeout time.Duration) ([]byte, error) {
+	isFirst := c.saved == nil
 	signal, err := c.look(note, timeout, c.past.source.PeekSignal, c.name)
+	if err == nil && isFirst && note.Outcome == callnote.TimedOut {
+		// The queue refuses signals only once it has the note. One that it has accepted until then has to count.
+		if err := c.save(ctx, *note); err != nil {
+			return nil, err
+		}
+		if signal, err = c.past.source.PeekSignal(c.name); err == nil && signal.Value == nil {
+			return nil, nil
+		}
+	}
 	if err == nil && signal.Value != nil {
 		note.Outcome = callnote.Signalled
 		_, _, err = c.past.source.Saved(kafka.SignalPrefix + c.name) // this marks it as read, which a replay does not
@@ -99,10 +109,11 @@ func (c *call) withoutArrival(note callnote.Wait) error {
 }
 
 // Signal durably sends a value, as JSON, to the Await with this name in the open or dead job with this id. Only the first signal of a
-// name counts: a later one changes nothing, and is no error, unless the job has called Job.Continue since. The queue logs a later signal
-// that has a different value, and a signal that the job never reads.
+// name counts, until the job calls Job.Continue. A repeat with the same value is no error. The queue logs a signal that the job never
+// reads.
 //
-// Errors: stream.ErrUnknownJob; stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
+// Errors: stream.ErrSignalRefused if the value differs from the first, or the Await has timed out; stream.ErrUnknownJob;
+// stream.ErrRecordTooLarge; stream.ErrInvalidRecord; those of stream.Jobs.
 func Signal[T any](ctx context.Context, q *Queue, id, name string, value T) error {
 	if err := checkID(q, id); err != nil {
 		return err

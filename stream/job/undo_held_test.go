@@ -69,6 +69,7 @@ func TestHeldUndosBlockNothingAndWaitForTheOperator(t *testing.T) {
 		}
 		r.cancel(held[`"1/id"`], 1)
 		r.runNow(held[`"1/token"`], 1)
+		r.cancel(stream.JobFilter{States: []stream.JobState{stream.JobReady, stream.JobInWork}}, 0)
 		r.wantUndone("1/token")
 		r.runNow(heldUndos, 2)
 		r.wantUndone("1/after", "1/child", "1/token")

@@ -450,3 +450,53 @@ func TestOverdueJobIsUndoneOnlyIfItFails(t *testing.T) {
 		})
 	}
 }
+
+// The undo has the key of its workflow, and so has the undo's child.
+func TestCancelSkipsOpenUndos(t *testing.T) {
+	key := []byte("customer")
+	withKey := func(r stream.Record) stream.Record {
+		r.Key = key
+		return r
+	}
+	for name, c := range map[string]struct {
+		filter    func(undo stream.Job) stream.JobFilter
+		cancelled int
+		want      string
+	}{
+		"key":    {func(stream.Job) stream.JobFilter { return stream.JobFilter{Key: key} }, 0, "child refunded"},
+		"all":    {func(stream.Job) stream.JobFilter { return stream.JobFilter{All: true} }, 0, "child refunded"},
+		"kind":   {func(stream.Job) stream.JobFilter { return stream.JobFilter{Kind: "refund"} }, 1, "child"},
+		"offset": {filterOf, 1, "child"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{Workers: 4}, func(r *rig) {
+				refund.Handle(r.q, func(ctx ctxType, _ *textJob) error {
+					_, err := job.All[struct{}](ctx, "all", withKey(r.child("child")))
+					if err == nil {
+						r.record("refunded")
+					}
+					return err
+				})
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.ID == "child" {
+						time.Sleep(10 * time.Second)
+						r.record("child")
+						return j.Finish(ctx, nil, r.squareOf(2))
+					}
+					undo := withKey(kit.Must(refund.Record(r.q, "a", stream.JobID("undo")))(r))
+					return cmp.Or(job.Undo(ctx, "refund", undo), job.Sleep(ctx, "rest", time.Hour))
+				})
+				producer := kit.Must(r.client.NewProducer(r.Context(), stream.ProducerConfig{}))(r)
+				defer func() { kit.Check(r, producer.Close(r.Context())) }()
+				kit.Must(r.q.Jobs().Enqueue(r.Context(), producer, new(withKey(r.child("order")))))(r)
+				kit.Eq(r, "the workflow is an undo", r.get("order").IsUndo, false)
+				r.cancel(stream.JobFilter{Key: key}, 1)
+				undo := r.get("undo")
+				kit.Eq(r, "IsUndo", undo.IsUndo, true)
+				r.cancel(c.filter(undo), c.cancelled)
+				kit.Advance(20 * time.Second)
+				r.wantEvents(c.want)
+			})
+		})
+	}
+}

@@ -97,7 +97,7 @@ func TestAwait(t *testing.T) {
 		}
 		anonymous := kit.Must(flow.Enqueue(ctx, r.q, ""))(r)
 		kit.Check(r, job.Signal(ctx, r.q, "early", "answer", "first"))
-		kit.Check(r, job.Signal(ctx, r.q, "early", "answer", "second"))
+		kit.Says(r, job.Signal(ctx, r.q, "early", "answer", "second"), stream.ErrSignalRefused, "another value")
 		kit.Check(r, job.Signal(ctx, r.q, "wrong", "answer", 1))
 		r.run(func(ctx ctxType, j *textJob) error {
 			answer, err := job.Await[string](ctx, "answer", timeouts[j.Args])
@@ -113,7 +113,7 @@ func TestAwait(t *testing.T) {
 		kit.Advance(30 * time.Minute)
 		kit.Check(r, job.Signal(ctx, r.q, "late", "other", "this does not move the deadline"))
 		kit.Advance(31 * time.Minute)
-		kit.Check(r, job.Signal(ctx, r.q, "late", "answer", "too late"))
+		kit.Says(r, job.Signal(ctx, r.q, "late", "answer", "too late"), stream.ErrSignalRefused, "given up waiting")
 		r.wantResult("late", "timeout")
 		r.wantResult("early", "first")
 		r.wantResult("never", "timeout")
@@ -392,18 +392,45 @@ func TestSignalAfterTheDeadlineDoesNotCount(t *testing.T) {
 
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
-		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "cem"))
+		kit.Is(r, job.Signal(r.Context(), r.q, "in time", "approval", "cem"), stream.ErrSignalRefused)
 		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "aproval", "ann"))
-		r.wantLog(1, "signal is dropped", `id="in time"`, "signal=approval")
 		kit.Advance(time.Minute)
-		kit.Check(r, job.Signal(r.Context(), r.q, "late", "approval", "bob"))
+		kit.Check(r, job.Signal(r.Context(), r.q, "in time", "approval", "ann"))
+		kit.Is(r, job.Signal(r.Context(), r.q, "late", "approval", "bob"), stream.ErrSignalRefused)
 		r.run(handler)
 
 		r.wantResult("in time", "ann")
 		r.wantResult("late", "nobody")
-		r.wantLog(2, "without reading a signal")
-		r.wantLog(1, "without reading a signal", "id=late", "signal=approval")
+		r.wantLog(1, "without reading a signal")
 		r.wantLog(1, "without reading a signal", "signal=aproval")
+	})
+}
+
+// Each signal races with an Await that does not wait.
+func TestSignalThatIsAcceptedReachesAPoll(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		polls := make(chan string)
+		r.run(func(ctx ctxType, j *textJob) error {
+			if r.count(j.ID) == 0 {
+				r.record(j.ID)
+				polls <- j.ID
+			}
+			answer, err := job.Await[string](ctx, "go", -1)
+			if err != nil && !errors.Is(err, job.ErrNoSignal) {
+				return err
+			}
+			return cmp.Or(job.Sleep(ctx, "rest", time.Second), j.Finish(ctx, answer))
+		})
+		for i := range 20 {
+			r.enqueue(fmt.Sprint(i))
+			id := <-polls
+			want := "yes"
+			if err := job.Signal(r.Context(), r.q, id, "go", want); err != nil {
+				kit.Is(r, err, stream.ErrSignalRefused)
+				want = ""
+			}
+			r.wantResult(id, want)
+		}
 	})
 }
 

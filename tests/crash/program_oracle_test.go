@@ -315,14 +315,14 @@ func (o *flowOracle) checkSignal(j *flowJob, c *flowCall, outcome flowOutcome) {
 			continue
 		}
 		if signal.value == outcome.values[0] {
+			o.require(signal.refusal == nil, j, "signal: %s was refused, and counts", signal.value)
 			o.require(!o.isLate(j, c, signal), j, "signal: %s has come after the deadline, and counts", signal.value)
 			return
 		}
 		// While a job is open, no other has its id.
 		isForJob := signal.isDone && max(events.firstAt(jobStored), mayBeForgotten) < signal.from && signal.to < events.firstAt(jobDies) &&
 			!o.mayBeStopped(j)
-		isInTime := c.duration == 0 || signal.end.Before(earliest)
-		o.require(!isForJob || !isInTime, j, "signal: %s is missed, and Await returns %v", signal.value, outcome)
+		o.require(!isForJob, j, "signal: %s is missed, and Await returns %v", signal.value, outcome)
 	}
 	o.require(outcome.failure != nil, j, "signal: %v was not for this job", outcome)
 	o.require(c.duration != 0 && !time.Now().Before(earliest), j, "wait: Await %s ends early", c.name)

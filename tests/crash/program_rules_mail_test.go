@@ -161,8 +161,8 @@ func (o *flowOracle) goesOn(j *flowJob) bool {
 	return !o.events[j].has(finishBegins) || j.nextRound != nil && o.goesOn(j.nextRound)
 }
 
-// checkStartByMessage judges the start of any job. A message that has found an open job starts one only after a success. One that
-// starts two jobs breaks the rules for tokens.
+// checkStartByMessage judges the start of any job. A message that has found an open job starts one only after a success or an Abort.
+// One that starts two jobs breaks the rules for tokens.
 func (o *flowOracle) checkStartByMessage(j *flowJob) {
 	i := slices.IndexFunc(o.orders, func(order *flowOrder) bool { return order.start == j })
 	if i < 0 {
@@ -174,7 +174,7 @@ func (o *flowOracle) checkStartByMessage(j *flowJob) {
 		events := o.events[other]
 		mayHaveEnded := min(events.firstAt(finishBegins), events.firstAt(jobDies), o.firstStopAt(other)) < message.to
 		hasFoundJob = hasFoundJob || events.firstAt(jobStored) < message.from && !mayHaveEnded
-		mayFollowSuccess = mayFollowSuccess || events.has(finishBegins) && events.firstAt(finishReturns) > message.from
+		mayFollowSuccess = mayFollowSuccess || events.has(finishBegins) && events.firstAt(finishReturns) > message.from || events.has(jobAborts)
 	}
 	o.require(!hasFoundJob || mayFollowSuccess, j, "mail: %s has found an open job, and starts another without a success", message.value)
 }
@@ -187,7 +187,10 @@ func (o *flowOracle) checkStartsAtEnd() {
 		}
 		isExcused := slices.ContainsFunc(o.line(message.start), func(j *flowJob) bool {
 			// A round may come after its deadline.
-			isLater := func(stop *flowOrder) bool { return max(stop.to, o.events[j].firstAt(jobStored)) > message.from }
+			isLater := func(stop *flowOrder) bool {
+				isOwnAbort := stop.verb == orderAbort && stop.job == j
+				return !isOwnAbort && max(stop.to, o.events[j].firstAt(jobStored)) > message.from
+			}
 			return slices.ContainsFunc(o.stopsOf(j), isLater) || o.events[j].has(jobDies) || o.mayHaveTaken(j, message)
 		})
 		o.require(isExcused, message.start, "mail: %s is unread, and has started no job", message.value)

@@ -217,7 +217,7 @@ func isRefusal(verb orderVerb, err error) bool {
 	if errors.Is(err, stream.ErrUnknownJob) {
 		return verb == orderSignal || verb == orderSend || isRepair
 	}
-	return isRepair && errors.Is(err, stream.ErrInvalidConfig)
+	return isRepair && errors.Is(err, stream.ErrInvalidConfig) || verb == orderSignal && errors.Is(err, stream.ErrSignalRefused)
 }
 
 // plan draws a job, and lets the handlers know its family.

@@ -36,7 +36,7 @@ type Letter struct {
 	ID, Box string
 	Key     string // "": none
 	Value   []byte
-	// Start, if set, is enqueued if the id has no open job, or if its job succeeds with the message unread; see Starter.
+	// Start, if set, is enqueued if the id has no open job, or if its job succeeds or aborts with the message unread; see Starter.
 	Start *jobtable.StartRecord
 }
 

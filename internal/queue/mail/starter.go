@@ -18,8 +18,8 @@ import (
 
 // Starter enqueues the jobs that messages start.
 //
-//  1. An id gets a jobtable.DueStart when a letter with a start finds no open job, or when its job succeeds and leaves such a letter
-//     unread. The commit that stores the letter or the success stores that too.
+//  1. An id gets a jobtable.DueStart when a letter with a start finds no open job, or when its job succeeds or aborts, and leaves
+//     such a letter unread. The commit that stores the letter or that end stores that too.
 //  2. The starter commits the record of one start in a transaction, which also marks the start as spent (pin.go). So no crash lets
 //     a message start two jobs. The record is a successor of the id until it is read, and no other start is enqueued meanwhile.
 //  3. The due start ends when any job opens with the id.

@@ -97,14 +97,14 @@ func dropKept(p *ledger.Partition, old, job *jobtable.Job) {
 }
 
 // closeIfLast drops the unread messages of an id if the job that has just ended was the id's last. It logs a warning, and adds them to
-// the job's timeline. If the job succeeded and an unread message has a start, it makes that start due instead.
+// the job's timeline. If the job succeeded or aborted, and an unread message has a start, it makes that start due instead.
 func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, e *rules.Event) {
 	q := p.Queue
 	m, _ := find(q, old.ID)
 	if m.topic == nil {
 		return
 	}
-	if e.Kind == rules.Accepted {
+	if e.Kind == rules.Accepted || e.Kind == rules.Aborted {
 		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
 		if start, err := m.skipSpentStarts(q, from); start != nil || err != nil {
 			starter.MakeDue(m.topic, old.ID, from) // if a next round comes, the due start ends without a record

@@ -10,12 +10,14 @@ package notes
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -263,14 +265,28 @@ func MarkRead(p *ledger.Partition, job *jobtable.Job, facts jobtable.SignalFacts
 	}
 }
 
-// Signal gives a job a note, unless it has a signal of that name, and wakes it.
+// checkSignal returns kafka.ErrSignalRefused if the job would never get the value of a signal. isRepeat says that it has that value.
+func checkSignal(p *ledger.Partition, job *jobtable.Job, signal *client.Note) (isRepeat bool, _ error) {
+	first, hasFirst, firstErr := Get(p, job, jobtable.SignalNote, signal.Name)
+	value, _, err := Get(p, job, jobtable.HandlerNote, callnote.Name(callnote.Await, signal.Name))
+	var await callnote.Wait
+	_ = json.Unmarshal(value, &await) // there may be none, and any handler can set a note of this name
+	isOverdue := await.Outcome == "" && !await.Until.IsZero() && await.Until.UnixMilli() <= p.Queue.Now.Wall
+	switch err := cmp.Or(firstErr, err); {
+	case err != nil:
+		return false, err
+	case await.Outcome == callnote.TimedOut || (isOverdue && !hasFirst):
+		return false, fmt.Errorf("%w: job %.100q has given up waiting for %.100q", kafka.ErrSignalRefused, job.ID, signal.Name)
+	case hasFirst && !bytes.Equal(first, signal.Value):
+		return false, fmt.Errorf("%w: job %.100q has another value for %.100q", kafka.ErrSignalRefused, job.ID, signal.Name)
+	}
+	return hasFirst, nil
+}
+
+// Signal gives a job a note, unless it has that signal already, and wakes it. Errors: also kafka.ErrSignalRefused.
 func (b *Book) Signal(p *ledger.Partition, job jobtable.Job, signal *client.Note) error {
 	q := p.Queue
-	if first, found, err := Get(p, &job, jobtable.SignalNote, signal.Name); found || err != nil {
-		if found && !bytes.Equal(first, signal.Value) {
-			q.Drops.Warn("signal is dropped, since the job has one of that name with another value", "queue", q.Name, "id", job.ID,
-				"signal", signal.Name)
-		}
+	if isRepeat, err := checkSignal(p, &job, signal); isRepeat || err != nil {
 		return err
 	}
 	// Waking comes first: it does no harm if the note fails, and no commit falls between the two.

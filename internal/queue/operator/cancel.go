@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/unwind"
@@ -65,7 +66,14 @@ func (o *Operator) sweep(ctx context.Context, f query.Filter, order rules.Order)
 	if o.queue.IsReadOnly {
 		return 0, kafka.ErrReadOnly
 	}
-	s, err := o.leases.BeginSweep(ctx, order, selector(f))
+	selects := selector(f)
+	s, err := o.leases.BeginSweep(ctx, order, func(p *ledger.Partition, job jobtable.Job) bool {
+		if !selects(p, job) {
+			return false
+		}
+		isSpared, err := sparesUndo(&f, p, &job)
+		return !isSpared && err == nil // the scan reports the error
+	})
 	if err != nil {
 		return 0, err
 	}
@@ -96,7 +104,12 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 		err = copying.CatchUp(ctx)
 	}
 	if err == nil {
-		n, err = o.change(ctx, f, s.Cancel)
+		n, err = o.change(ctx, f, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+			if isSpared, err := sparesUndo(&f, p, &part); isSpared || err != nil {
+				return 0, err
+			}
+			return s.Cancel(p, span, part)
+		})
 	}
 
 	more, hasEscaped, waitErr := s.AwaitPinned(ctx)
@@ -111,4 +124,12 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 		hasEscaped, _ = o.HasMail(ctx, f.ID)
 	}
 	return n + more, hasEscaped, cmp.Or(err, startErr)
+}
+
+// sparesUndo reports whether a cancel leaves a selected job alone, since that is an open undo and the filter is not meant for those.
+func sparesUndo(f *query.Filter, p *ledger.Partition, job *jobtable.Job) (bool, error) {
+	if f.CancelsOpenUndos() || job.State.IsDead() {
+		return false, nil
+	}
+	return notes.IsUndo(p, job)
 }

@@ -119,8 +119,8 @@ func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time)
 	})
 }
 
-// Signal durably gives the job with an id a note, unless it has a signal of that name, and wakes it.
-// Errors: kafka.ErrUnknownJob; ErrInvalidRecord and ErrRecordTooLarge for the limits.
+// Signal durably gives the job with an id a note, unless it has that signal already, and wakes it.
+// Errors: kafka.ErrUnknownJob, ErrSignalRefused; ErrInvalidRecord and ErrRecordTooLarge for the limits.
 func (o *Operator) Signal(ctx context.Context, id, name string, value []byte) error {
 	if o.queue.IsReadOnly {
 		return kafka.ErrReadOnly

@@ -45,6 +45,10 @@ func (f *Filter) Wants(state jobtable.State) bool {
 	return state != jobtable.Unclassified && state != jobtable.Uncommitted
 }
 
+// CancelsOpenUndos reports whether a cancel with this filter is meant for open undos too. One by a key or an id is meant for the workflow,
+// and must not remove the undo that an earlier cancel has started.
+func (f *Filter) CancelsOpenUndos() bool { return f.Kind != "" || f.Offset != nil }
+
 // ReleasesHeldUndos reports whether RunNow with this filter is meant for held undos too. A retry of all dead jobs, or of a kind, is not.
 func (f *Filter) ReleasesHeldUndos() bool {
 	return f.Offset != nil || rules.IsHeldUndo(f.Error) || f.ErrorKind != ""

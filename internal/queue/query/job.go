@@ -16,6 +16,8 @@ type Job struct {
 	Due    int64          // wall clock in ms of its next start, or else of when it became due; set with Record
 	// HasNotes says that it has notes, signals or children, and not only events. It is set with Record.
 	HasNotes bool
+	// IsUndo says that it is an undo, or a descendant of one. It is set with Record, for a job that is open or dead.
+	IsUndo bool
 	// Position is set in the order ByState.
 	Position Position
 	// These are set for a job from the history or from Wait. Started is its last attempt, by the wall clock in ms, or 0.

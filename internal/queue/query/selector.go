@@ -89,6 +89,9 @@ func (s *selector) readRecord(job *Job) bool {
 	_, job.Err = p.AddRound(status, &job.Record)
 	totals, err := notes.TotalsOf(p, status)
 	job.HasNotes = totals.Notes+totals.Children > 0 || err != nil
+	if status.State != jobtable.Accepted {
+		job.IsUndo, _ = notes.IsUndo(p, status) // a change of the job reports the error
+	}
 	switch {
 	case status.State == jobtable.Retrying:
 		job.Due = p.Queue.Now.Wall + status.RetryAt - p.Steady()

@@ -59,7 +59,7 @@ type Change struct {
 func Prepare(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) *Change {
 	isInWork := old.State == jobtable.InWork
 	isPlain := !old.Is(jobtable.HasNotes)
-	if isPlain && (!isInWork || e.Kind == rules.Accepted || e.Kind == rules.Returned || job.Followers > 0) {
+	if isPlain && e.Kind != rules.UndoHeld && (!isInWork || e.Kind == rules.Accepted || e.Kind == rules.Returned || job.Followers > 0) {
 		return nil
 	}
 	var event jobtable.Event
@@ -132,6 +132,8 @@ func changeEvent(e *rules.Event) jobtable.Event {
 		event.Outcome = jobtable.OutcomeReplaced
 	case e.Kind == rules.RanNow && !e.IsRepair:
 		event.Outcome = jobtable.OutcomeRunNow
+	case e.Kind == rules.UndoHeld:
+		event.Outcome = jobtable.OutcomeHeld
 	case e.Kind == rules.Rescheduled:
 		event.Outcome = jobtable.OutcomeRescheduled
 		event.Until = e.Until

@@ -6,6 +6,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
@@ -76,30 +77,17 @@ type lineage struct {
 	isUndo    bool         // the job is an undo of ancestors[0], and that job has an ending
 }
 
-// maxDepth stops lookUp if a repair has left links that form a cycle.
-const maxDepth = 10_000
-
 // lookUp walks up the links of a job, and returns its ancestors, up to the nearest that is being cancelled with its tree. On the way it
 // cancels an ancestor whose deadline has passed. An undo and its descendants are no part of the tree that they undo.
 func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error) {
-	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < maxDepth; {
-		link, found, err := at.Partition.Table.Link(at.Offset)
-		p := u.queue.PartitionAt(&link.Parent)
-		if !found || p == nil {
+	for isUndo := false; job.Is(jobtable.IsChild) && len(l.ancestors) < notes.MaxDepth; {
+		parent, found, err := notes.ParentOf(at)
+		if !found {
 			return l, err
 		}
-		if err := p.Load(); err != nil {
-			return l, err
-		}
-		if link.Name == "" && !isUndo {
-			name := jobtable.IndirectName(at.Partition.StoredPlace(at.Offset))
-			_, isIndirect, err := p.Table.Note(link.Parent.Offset, jobtable.IndirectNote, name)
-			if err != nil {
-				return l, err
-			}
-			isUndo = !isIndirect
-		}
-		at = p.Key(link.Parent.Offset)
+		isUndo = isUndo || parent.IsBeingUndone
+		at = parent.Key
+		p := at.Partition
 		l.ancestors = append(l.ancestors, at)
 		if err := u.expireIfDue(p, at.Offset); err != nil {
 			return l, err

@@ -52,7 +52,7 @@ const (
 	OutcomeDropped     = "dropped"
 	OutcomeUnread      = "unread"
 
-	// OutcomeHeld is only for EventUndoJob.
+	// OutcomeHeld is for EventUndoJob, and for an EventChange of the held undo itself.
 	OutcomeHeld = "held"
 
 	// These are only for EventChange.

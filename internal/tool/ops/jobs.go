@@ -187,6 +187,8 @@ type JobsChanged struct {
 	MayRunUndos bool `json:"may_run_undos,omitzero"`
 	// HeldUndos counts the held undos that RunJobsNow leaves out.
 	HeldUndos int `json:"held_undos,omitzero"`
+	// OpenUndos counts the open undos that CancelJobs leaves out.
+	OpenUndos int `json:"open_undos,omitzero"`
 	// LateUndos is a warning if the undos of a selected dead job could reverse the work of a later job.
 	LateUndos string `json:"late_undos,omitzero"`
 }
@@ -199,6 +201,7 @@ type jobChange struct {
 	// isIgnoredBy reports whether the change has no lasting effect on a job, although it counts the job. It may be nil.
 	isIgnoredBy func(*Job) bool
 	revives     bool // it brings dead jobs back
+	cancels     bool
 }
 
 var (
@@ -209,7 +212,8 @@ var (
 		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
 			return jobs.Cancel(ctx, req.filter())
 		},
-		note: "queue %s loses %s",
+		note:    "queue %s loses %s",
+		cancels: true,
 	}
 	runNowChange = jobChange{
 		states: []stream.JobState{stream.JobScheduled, stream.JobRetrying, stream.JobDead},
@@ -253,6 +257,10 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 			sums.HeldUndos++
 			continue
 		}
+		if c.cancels && staysOpen(&job, &f) {
+			sums.OpenUndos++
+			continue
+		}
 		if c.isIgnoredBy != nil && c.isIgnoredBy(new(jobOf(&job))) {
 			sums.StillWaiting++
 		} else {
@@ -282,6 +290,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	}
 	if sums.HeldUndos > 0 {
 		o.Notef("this leaves out %s; select such a job by its offset or its error", count(sums.HeldUndos, "held undo"))
+	}
+	if sums.OpenUndos > 0 {
+		o.Notef("this leaves out %s; select such a job by its offset or its kind", count(sums.OpenUndos, "open undo"))
 	}
 	mayHaveUndos := mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
 	sums.MayRunUndos = c.revives && mayHaveUndos

@@ -174,7 +174,7 @@ type Signalled struct {
 	Group Text `json:"group"`
 	ID    Text `json:"job_id"`
 	Name  Text `json:"name"`
-	// IsRepeat says that the job had a signal of this name before the call, and keeps that.
+	// IsRepeat says that the job had this signal before the call.
 	IsRepeat bool `json:"repeat"`
 }
 
@@ -199,11 +199,6 @@ func signalJob(ctx context.Context, b backendClient, req SignalRequest, out Out[
 	_, isRepeat, err := b.note(ctx, string(req.Group), placeOf(&job), jobtable.SignalNote, string(req.Name))
 	if err != nil {
 		return err
-	}
-	// Scripts rely on the success of this command, so it warns where RepairJob refuses.
-	traced, _, err := trace(ctx, b, OneJob{Group: req.Group, ID: req.ID})
-	if err == nil && traced.hasAwait(req.Name, jobtable.OutcomeTimedOut) {
-		out.Notef("the job has given up waiting for this signal, which counts only after 'runnel queues rewind'")
 	}
 	if err := jobs.Signal(ctx, job.ID, string(req.Name), req.Value); err != nil {
 		return err

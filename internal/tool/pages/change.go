@@ -168,6 +168,10 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.",
 			english.Plural(sums.HeldUndos, "held undo", "held undos"))
 	}
+	if sums.OpenUndos > 0 {
+		s.Sequel += fmt.Sprintf(" This leaves out %s. Cancel such a job by itself, or by its kind.",
+			english.Plural(sums.OpenUndos, "open undo", "open undos"))
+	}
 	s.IsDestructive = name == "cancel"
 	s.Warning = strings.TrimSpace(repeatsWarning(sums) + " " + sums.LateUndos)
 	return nil
@@ -309,6 +313,7 @@ func (v *visit) runOnVisible(
 		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
 			sums.Jobs += changed.Jobs - changed.StillWaiting
 			sums.HeldUndos += changed.HeldUndos
+			sums.OpenUndos += changed.OpenUndos
 			sums.LateUndos = cmp.Or(sums.LateUndos, changed.LateUndos)
 			sums.Repeats += changed.Repeats
 			sums.MayRunUndos = sums.MayRunUndos || changed.MayRunUndos

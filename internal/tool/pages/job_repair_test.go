@@ -68,11 +68,9 @@ func TestNothingIsSentToAnotherJobOfTheID(t *testing.T) {
 		time.Sleep(49 * time.Hour)
 		s.sees(next+"&change=signal&name=approval", "has given up waiting")
 
-		// The command has to succeed, as released.
-		var notes noteList
 		request := ops.SignalRequest{Group: "q", ID: "order", Name: "approval", Value: []byte("true")}
-		kit.Check(s.t, ops.SignalJob.Run(s.t.Context(), ops.InProgram(s.client, &notes), request, func(ops.Signalled) error { return nil }))
-		kit.Contains(s.t, strings.Join(notes, " "), "has given up waiting")
+		err := ops.SignalJob.Run(s.t.Context(), ops.InProgram(s.client, new(noteList)), request, func(ops.Signalled) error { return nil })
+		kit.Says(s.t, err, stream.ErrSignalRefused, "has given up waiting")
 	})
 }
 

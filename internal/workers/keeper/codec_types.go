@@ -67,6 +67,7 @@ func (c *codec) job(j *stream.Job) {
 	c.time(&j.Started)
 	c.flag(&j.Suspended)
 	c.flag(&j.HasNotes)
+	c.flag(&j.IsUndo)
 	c.flag(&j.ResultForgotten)
 }
 
@@ -112,7 +113,7 @@ var errorKinds = []error{
 	kafka.ErrInconsistentProtocol, kafka.ErrGroupNotEmpty, kafka.ErrGroupFull, kafka.ErrLeaseLost, kafka.ErrJobCancelled,
 	kafka.ErrDiskFull, kafka.ErrPartitionFailed, kafka.ErrMetaFailed, kafka.ErrStorage, kafka.ErrCorrupt,
 	kafka.ErrTxnAborted, kafka.ErrBufferFull, kafka.ErrOffsetOutOfRange, ErrAway,
-	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns,
+	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns, kafka.ErrSignalRefused,
 }
 
 // keeperError is an error that the keeper has returned.

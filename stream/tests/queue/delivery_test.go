@@ -220,7 +220,7 @@ func TestSuspendedJobFreesItsSlotAndIsWokenByASignal(t *testing.T) {
 
 		r.powerCut()
 		r.ok(r.jobsOf("q").Signal(r.ctx, "w", "approval", []byte("yes")))
-		r.ok(r.jobsOf("q").Signal(r.ctx, "w", "approval", []byte("no")))
+		kit.Is(r.t, r.jobsOf("q").Signal(r.ctx, "w", "approval", []byte("no")), stream.ErrSignalRefused)
 		r.powerCut()
 		r.run(r.queue(config), handler)
 		kit.Eq(t, "runs", runs, []string{"waits#1 ", "other#1 ", "waits#1 yes"})
