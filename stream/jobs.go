@@ -164,6 +164,8 @@ type Job struct {
 	HasNotes bool
 	// IsUndo says that an open or dead job is an undo, or a descendant of one; see job.Undo.
 	IsUndo bool `json:",omitzero"`
+	// HasLaterSuccess says that the job is dead, and that a later job of its ID has succeeded; see Jobs.RunNow.
+	HasLaterSuccess bool `json:",omitzero"`
 	// ResultForgotten says that the job has succeeded, but that the queue remembers only its id. It may have had a Result.
 	ResultForgotten bool `json:",omitzero"`
 }
@@ -180,6 +182,7 @@ func newJob(j *query.Job) Job {
 	job.Suspended = status.Is(jobtable.Suspended)
 	job.HasNotes = j.HasNotes
 	job.IsUndo = j.IsUndo
+	job.HasLaterSuccess = j.HasLaterSuccess
 	if job.Suspended && j.Due == kafka.NoTimestamp {
 		job.Due = time.Time{}
 	}
@@ -361,12 +364,12 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 //
 // A dead job frees its id, so the id may have a later job. RunNow then treats the dead job as follows:
 //
+//   - It stays dead if the later job has succeeded, unless the filter has its Offset.
 //   - It is finished as replaced if the call also selects the later job, or if the later job has the header Replace.
-//   - It is finished as a duplicate if an open job blocks the id.
-//   - It does run again if the later job has succeeded and QueueConfig.DedupWindow is over.
+//   - It is finished as a duplicate if another job blocks the id.
 //
-// The jobs that RunNow finishes are logged, and not counted. job.Undo says which of their undos run. An undo that
-// QueueConfig.HoldLateUndos has held is left out, unless the filter has an Offset, an ErrorKind, or the Error "late undo is held".
+// Such jobs are logged, and not counted. The undos of those that are finished are late; see job.Undo. A held undo is left out, unless
+// the filter has an Offset, an ErrorKind, or the Error "late undo is held".
 //
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {

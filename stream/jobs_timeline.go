@@ -42,8 +42,8 @@ import (
 //   - A step has the outcome "dropped" if Jobs.Rewind has dropped it.
 //   - A child without a name is a further descendant, such as the next round of a child. A child's times are in its own timeline.
 //   - An undo-job without a place has not been enqueued. It will be enqueued only if the job is cancelled or replaced, or
-//     succeeds after its parent was cancelled or replaced. If an undo-job is dropped or held, Error says why. Error also
-//     tells of a late undo that has run; see QueueConfig.HoldLateUndos. A held undo's own timeline has what became of it.
+//     succeeds after its parent was cancelled or replaced. If an undo-job is dropped or held, Error says why. A
+//     held undo's own timeline has what became of it.
 //   - The calls before the last change with the outcome "continued" belong to earlier rounds, and have no values.
 type JobEvent struct {
 	Kind, Name, Outcome string

@@ -159,8 +159,8 @@ func queuesRunNow(a *app) *cobra.Command {
 A pause and the queue's PerKey still apply. A dead job begins with attempt 1 again.
 Only the last job of an id comes back. An earlier one is finished as replaced, or as a
 duplicate if an open job has its id. A workflow that waits for a sleep, a signal, a message
-or its children keeps waiting. A note names a dead job whose work a later job of its id
-has done, so try --dry-run first.`,
+or its children keeps waiting. A job stays dead if a later job of its id has succeeded,
+unless --offset names it.`,
 		`runnel queues run-now ./data --group mail --state retrying
 runnel queues run-now ./data --group mail --id welcome-17`)
 }

@@ -46,7 +46,7 @@
 //	sleep:NAME   {"until": time, "outcome": "timeout"}; the outcome is left out until it is over
 //	await:NAME   {"until": time, "outcome": "signal" or "timeout"}; each is left out until there is one
 //	receive:NAME {"until": time, "outcome": "message" or "timeout", "box": name, "message": value}
-//	undo:NAME    {"jobs": count, "steps": names, "in_branch"}; the queue keeps the records
+//	undo:NAME    {"jobs": count, "steps": names, "handled"}; the queue keeps the records
 //	rewound:NAME how often stream.Jobs.Rewind has dropped the step
 //	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on
 //	progress     the last value of Progress

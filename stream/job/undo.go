@@ -65,7 +65,7 @@ func Undo(ctx context.Context, name string, records ...stream.Record) (err error
 	if err := c.checkLimits(); err != nil {
 		return err
 	}
-	note := callnote.Undos{Jobs: len(records), Steps: steps, IsInBranch: !c.isInOrder(), IsHandled: c.queue.handlesAll(records)}
+	note := callnote.Undos{Jobs: len(records), Steps: steps, IsHandled: c.queue.handlesAll(records)}
 	if err := c.saveWith(ctx, client.Note{IsUndo: true}, note, records...); err != nil {
 		return c.fail(err)
 	}

@@ -2,7 +2,6 @@ package job_test
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -14,10 +13,7 @@ import (
 
 // This file has the undos that could reverse the work of a later job. (G28)
 
-const (
-	ranLate  = "undo runs although"
-	heldLate = "late undo waits for an operator"
-)
+const heldLate = "late undo waits for an operator"
 
 var (
 	holding   = job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{HoldLateUndos: true}}
@@ -35,13 +31,74 @@ func (r *rig) enqueueAgain(id, args string) {
 	kit.Advance(time.Second)
 }
 
-func TestRetryAllReportsLateUndos(t *testing.T) {
-	withRig(t, job.Config{Workers: 4}, func(r *rig) {
-		first := r.dieTwice()
+// The first order has charged and died, and the second has shipped.
+func TestDeadJobStaysDeadAfterALaterSuccess(t *testing.T) {
+	withHistories(t, func(r *rig) {
+		r.record("ship 2") // so it does not die
+		first := r.dieFirst()
+		r.enqueueAgain("order", "2")
+		kit.Advance(4 * time.Minute)
+		r.powerCut()
+		r.handleRefunds()
+		r.run(r.order)
+		r.retryAll(0)
+		r.runNow(stream.JobFilter{ID: "order"}, 0)
+		r.wantLog(2, "job stays dead", "id=order")
+		kit.Eq(r, "tries to ship", r.count("ship 1"), 1)
+
+		r.cancel(filterOf(first), 1)
+		r.wantUndone("1/child", "1/token")
+		r.wantLog(2, heldLate, "id=order")
+	})
+}
+
+func TestOffsetRevivesAJobAfterALaterSuccess(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: -1}}, func(r *rig) {
+		r.run(func(_ ctxType, j *textJob) error {
+			r.record(j.Args)
+			if j.Args != "good" && r.count(j.Args) == 1 {
+				return stream.Reject(errBroken)
+			}
+			return nil
+		})
+		r.enqueueAgain("order", "first")
+		first := r.get("order")
+		r.enqueueAgain("order", "good")
+		r.enqueueAgain("order", "last") // the success was before it
+		for j, err := range r.q.Jobs().List(r.Context(), stream.JobFilter{}) {
+			kit.Check(r, err)
+			kit.Eq(r, "HasLaterSuccess", j.HasLaterSuccess, j.Offset == first.Offset)
+		}
 		r.retryAll(1)
-		r.wantUndone("1/after", "1/child", "1/id", "1/token")
-		r.wantLog(4, ranLate, "id=order", "HoldLateUndos")
-		kit.Eq(r, "remarks", strings.Count(r.undosOf(first), "succeeded late undo"), 4)
+		r.settled("first good last last")
+		r.runNow(filterOf(first), 1)
+		r.settled("first good last last first")
+	})
+}
+
+// The dead parent is dropped as a duplicate, so no history has its id when its child succeeds.
+func TestLateUndoOfAnOrphanIsHeldIfItNamesTheParent(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.handleRefunds()
+		r.run(func(ctx ctxType, j *textJob) error {
+			switch {
+			case j.Args == "first":
+				return cmp.Or(errOf(job.All[struct{}](ctx, "all", r.child("part"))), stream.Reject(errBroken))
+			case j.Args == "rest":
+				return job.Sleep(ctx, "rest", time.Hour)
+			case r.count("mended") == 0:
+				return stream.Reject(errBroken)
+			}
+			return cmp.Or(r.undoByToken(ctx, "by id", "order"), r.undoByToken(ctx, "by token", "token"))
+		})
+		r.enqueueAgain("order", "first")
+		r.enqueueAgain("order", "rest")
+		r.runNow(stream.JobFilter{ID: "order", States: []stream.JobState{stream.JobDead}}, 0)
+		kit.Advance(time.Second)
+		r.record("mended")
+		r.retryAll(1)
+		r.wantUndone("token")
+		r.wantLog(1, heldLate, "id=order")
 	})
 }
 
@@ -115,35 +172,28 @@ func TestWhichUndosAreLate(t *testing.T) {
 			kit.Must(flow.Enqueue(r.Context(), r.q, "rest", stream.JobID("top")))(r)
 		}},
 	} {
-		for _, holds := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, ", holding: ", holds), func(t *testing.T) {
-				config := holding
-				config.Queue.HoldLateUndos = holds
-				if c.noHistory {
-					config.Queue.KeepFinished = -1
+		t.Run(name, func(t *testing.T) {
+			config := holding
+			config.Queue.HoldLateUndos = false
+			if c.noHistory {
+				config.Queue.KeepFinished = -1
+			}
+			withDaysRig(t, config, func(r *rig) {
+				r.handleRefunds()
+				r.run(r.actOnArguments)
+				r.enqueueAgain(c.id, "new") // an earlier success makes no undo late
+				r.enqueueAgain(c.id, cmp.Or(c.args, c.id))
+				c.then(r, r.get(c.id))
+				if c.isLate {
+					r.wantUndone()
+					r.wantLog(1, heldLate, "undo=release")
+					r.runNow(heldUndos, 1)
+				} else {
+					r.wantLog(0, "later job")
 				}
-				withDaysRig(t, config, func(r *rig) {
-					r.handleRefunds()
-					r.run(r.actOnArguments)
-					r.enqueueAgain(c.id, "new") // an earlier success makes no undo late
-					r.enqueueAgain(c.id, cmp.Or(c.args, c.id))
-					c.then(r, r.get(c.id))
-					switch {
-					case !c.isLate:
-						r.wantUndone("a")
-						r.wantLog(0, "later job")
-					case holds:
-						r.wantUndone()
-						r.wantLog(1, heldLate, "undo=release")
-						r.runNow(heldUndos, 1)
-						r.wantUndone("a")
-					default:
-						r.wantUndone("a")
-						r.wantLog(1, ranLate, "undo=release")
-					}
-				})
+				r.wantUndone("a")
 			})
-		}
+		})
 	}
 }
 

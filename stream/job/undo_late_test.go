@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
@@ -17,9 +17,6 @@ import (
 )
 
 // This file has the undos of jobs that end after their parents, or long after their deaths. (G28)
-
-// lateRemark follows the outcome of a late undo in the result of undosOf.
-const lateRemark = " late undo: it may reverse the work of a later job with its workflow's id"
 
 // undosOf returns the name and the outcome of each undo in a job's timeline, and the cause of one that is dropped.
 func (r *rig) undosOf(j stream.Job) string {
@@ -30,6 +27,11 @@ func (r *rig) undosOf(j stream.Job) string {
 		}
 	}
 	return strings.Join(undos, "; ")
+}
+
+// outcomesOfUndos is undosOf without the reason of a held undo.
+func (r *rig) outcomesOfUndos(j stream.Job) string {
+	return strings.ReplaceAll(r.undosOf(j), " "+rules.ReasonHeldUndo, "")
 }
 
 // wantUndone checks the arguments of the refunds that have ended, in any order.
@@ -374,8 +376,7 @@ func TestDroppedUndosAreInTheLogAndTheTimeline(t *testing.T) {
 // and two without. One of those two comes after a step that has taken a token for itself.
 func (r *rig) order(ctx ctxType, j *textJob) error {
 	if j.ID == "" {
-		job.Token(ctx, "book")
-		return r.undo(ctx, "refund", j.Args+"/child")
+		return r.undoByToken(ctx, "refund", j.Args+"/child")
 	}
 	if err := r.undo(ctx, "refund", j.Args+"/id"); err != nil {
 		return err
@@ -387,8 +388,7 @@ func (r *rig) order(ctx ctxType, j *textJob) error {
 	if err := cmp.Or(err, r.undo(ctx, "after", j.Args+"/after")); err != nil {
 		return err
 	}
-	job.Token(ctx, "pay")
-	if err := r.undo(ctx, "pay", j.Args+"/token"); err != nil {
+	if err := r.undoByToken(ctx, "pay", j.Args+"/token"); err != nil {
 		return err
 	}
 	r.record("ship " + j.Args)
@@ -398,12 +398,17 @@ func (r *rig) order(ctx ctxType, j *textJob) error {
 	return job.Sleep(ctx, "deliver", 2*time.Minute)
 }
 
-// dieTwice leaves two dead jobs with one id, and returns the first.
-func (r *rig) dieTwice() (first stream.Job) {
+// dieFirst leaves a dead order.
+func (r *rig) dieFirst() stream.Job {
 	r.handleRefunds()
 	r.run(r.order)
 	kit.Must(flow.Enqueue(r.Context(), r.q, "1", stream.JobID("order")))(r)
-	first = r.get("order")
+	return r.get("order")
+}
+
+// dieTwice leaves two dead jobs with one id, and returns the first.
+func (r *rig) dieTwice() stream.Job {
+	first := r.dieFirst()
 	kit.Must(flow.Enqueue(r.Context(), r.q, "2", stream.JobID("order")))(r)
 	r.wantJob("order", stream.JobDead, 1, "broken")
 	return first
@@ -415,9 +420,9 @@ func TestRetryAllUndoesTheJobThatItReplaces(t *testing.T) {
 		kit.Advance(2 * time.Minute)
 		r.retryAll(1)
 		kit.Advance(30 * time.Second)
-		r.wantEvents("ship 1 ship 2 <1/token 1/token> <1/after 1/after> <1/child 1/child> <1/id 1/id> ship 2")
+		r.wantEvents("ship 1 ship 2 <1/token 1/token> <1/child 1/child> ship 2")
 		if r.config.Queue.KeepFinished > 0 {
-			kit.Eq(r, "undos", strings.ReplaceAll(r.undosOf(first), lateRemark, ""), "pay succeeded; after succeeded; refund succeeded; refund succeeded")
+			kit.Eq(r, "undos", r.outcomesOfUndos(first), "pay succeeded; after held; refund succeeded; refund held")
 		}
 	})
 }
@@ -453,8 +458,7 @@ func TestLateChildOfAJobThatRetryAllReplacesRunsOnlyTheUndosWithAToken(t *testin
 					if err := r.undo(ctx, "by id", "id"); err != nil {
 						return err
 					}
-					job.Token(ctx, "book")
-					return r.undo(ctx, "by token", "token")
+					return r.undoByToken(ctx, "by token", "token")
 				})
 				if hasHadUndos {
 					r.enqueue("first")
@@ -467,51 +471,20 @@ func TestLateChildOfAJobThatRetryAllReplacesRunsOnlyTheUndosWithAToken(t *testin
 				r.record("mended")
 				r.retryAll(2)
 				r.wantUndone("token")
-				r.wantLog(1, "its undos do not run", "id=part", "without a Token")
+				r.wantLog(1, heldLate, "id=order")
 			})
 		})
 	}
 }
 
 func TestJobThatGivesWayToALiveOneRunsOnlyTheUndosWithAToken(t *testing.T) {
-	for name, c := range map[string]struct {
-		window, wait time.Duration
-	}{"open": {0, time.Second}, "succeeded": {time.Hour, 3 * time.Minute}} {
-		t.Run(name, func(t *testing.T) {
-			withRig(t, job.Config{Workers: 4, Queue: stream.QueueConfig{DedupWindow: c.window}}, func(r *rig) {
-				first := r.dieTwice()
-				second := r.get("order")
-				r.runNow(stream.JobFilter{Topic: second.Topic, Partition: &second.Partition, Offset: &second.Offset}, 1)
-				kit.Advance(c.wait)
-				r.retryAll(0)
-				r.wantUndone("1/child", "1/token")
-				r.wantLog(2, "job is removed, and its undos do not run", "id=order", "without a Token")
-				kit.Eq(r, "dropped undos", strings.Count(r.undosOf(first), "dropped a later job"), 2)
-			})
-		})
-	}
-}
-
-// Only the first undo comes right after a call of Token. The last goes by the id, which has the form of a token, as has a header of each
-// record.
-func TestUndoHasATokenIfItsRecordShowsOne(t *testing.T) {
 	withRig(t, job.Config{Workers: 4}, func(r *rig) {
-		id := strings.Repeat("A", 32)
-		r.handleRefunds()
-		r.run(func(ctx ctxType, j *textJob) error {
-			if j.Args == "new" {
-				return job.Sleep(ctx, "rest", time.Hour)
-			}
-			a, b := job.Token(ctx, "a"), job.Token(ctx, "b")
-			return cmp.Or(r.undo(ctx, "a", a), r.undo(ctx, "b", b), r.undo(ctx, "b again", b), r.undo(ctx, "id", id), stream.Reject(errBroken))
-		})
-		r.enqueue(id, stream.Header{Key: kafka.HeaderOutbox, Value: []byte(strings.Repeat("B", 26))})
-		first := r.get(id)
-		kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID(id)))(r)
+		first := r.dieTwice()
+		r.runNow(filterOf(r.get("order")), 1)
 		kit.Advance(time.Second)
 		r.retryAll(0)
-		kit.Advance(time.Minute)
-		kit.Contains(r, strings.ReplaceAll(r.undosOf(first), lateRemark, ""), "id dropped", "b again succeeded; b succeeded; a succeeded")
+		r.wantUndone("1/child", "1/token")
+		kit.Eq(r, "undos", r.outcomesOfUndos(first), "pay succeeded; after held; refund succeeded; refund held")
 	})
 }
 
@@ -525,7 +498,8 @@ func TestRetryAllSparesAJobThatHasSucceededBetweenTwoDeadOnes(t *testing.T) {
 			kit.Advance(130 * time.Second)
 		}
 		r.retryAll(1)
-		r.wantUndone("1/child", "1/token")
+		r.wantUndone()
+		kit.Eq(r, "tries to ship", []int{r.count("ship 1"), r.count("ship 3")}, []int{1, 2})
 	})
 }
 

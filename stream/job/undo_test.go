@@ -41,6 +41,12 @@ func (r *rig) undo(ctx ctxType, name string, args ...string) error {
 	return job.Undo(ctx, name, records...)
 }
 
+// undoByToken is undo for a record that has a token in a header.
+func (r *rig) undoByToken(ctx ctxType, name, args string) error {
+	token := stream.Header{Key: "token", Value: []byte(job.Token(ctx, name))}
+	return job.Undo(ctx, name, kit.Must(refund.Record(r.q, args, token))(r))
+}
+
 func (r *rig) child(id string, headers ...stream.Header) stream.Record {
 	return kit.Must(flow.Record(r.q, id, append(headers, stream.JobID(id))...))(r)
 }

@@ -179,6 +179,7 @@ func (o *flowOracle) checkStart(j *flowJob) {
 		}
 		o.require(order.verb == orderRetry, j, "succession: the job starts after %s has returned", order.verb)
 		if slices.Contains(order.dead, j) {
+			o.require(!o.hasLaterSuccess(j, order.from), j, "succession: the job has come back after a later job of its id has succeeded")
 			isLast := !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool {
 				// Across partitions, the times of their deaths order the jobs of an id.
 				hasDiedLater := o.events[later].of(jobDies, nil).last().time.After(events.before(order.from).of(jobDies, nil).last().time)
@@ -187,6 +188,15 @@ func (o *flowOracle) checkStart(j *flowJob) {
 			o.require(isLast, j, "succession: the job has come back, and is not the last dead one of its id")
 		}
 	}
+}
+
+// hasLaterSuccess reports whether another job of the id has been sent after a job's last death, and has succeeded before a moment, and
+// no repair has named the job since.
+func (o *flowOracle) hasLaterSuccess(j *flowJob, before int) bool {
+	death := o.events[j].of(jobDies, nil).last().at
+	return len(o.ordersFor(j, death, orderRetryStep, orderRewind)) == 0 && slices.ContainsFunc(o.line(j), func(later *flowJob) bool {
+		return o.events[later].firstAt(jobSent) > death && o.events[later].firstAt(finishReturns) < before && !o.hasFault(death, before)
+	})
 }
 
 func (o *flowOracle) checkToken(step flowStep, token string) {
@@ -415,9 +425,12 @@ func (o *flowOracle) checkTicket(t flowTicket, answer string, err error) {
 	o.require(isRight, t.jobs[0], "ticket: %s gives %q, %v", t.json, answer, err)
 }
 
-// mayStayDead reports whether a job has died of a child that can no longer succeed. Of a dead child, a parent learns nothing but
-// its success.
+// mayStayDead reports whether a job is a held undo, a later job may have done its work, or it has died of a child that can no longer
+// succeed. Of a dead child, a parent learns nothing but its success.
 func (o *flowOracle) mayStayDead(j *flowJob) bool {
+	if o.mayBeHeld(j) || slices.ContainsFunc(o.successors(j), o.mayHaveSucceeded) {
+		return true
+	}
 	next := o.nextCalls(j)
 	return len(next) == 1 && slices.ContainsFunc(next[0].children, func(child *flowJob) bool {
 		isDismissed := !o.events[child].has(finishReturns) && (o.mayBeStopped(child) || o.mayBeDisplaced(child))

@@ -17,7 +17,7 @@ const (
 	effectSucceeded     effectFate = "its workflow or round has succeeded"
 	effectNoUndo        effectFate = "its step has no Undo"
 	effectDead          effectFate = "its workflow is dead"
-	effectNoToken       effectFate = "a later job has the id, and its undo has no token"
+	effectHeld          effectFate = "its undo is late, and is held"
 	effectUndoCancelled effectFate = "an operator has cancelled or replaced its undo"
 	effectLate          effectFate = "it has been cut short and has arrived after its undo, so the service must refuse it"
 )
@@ -70,53 +70,20 @@ func (o *flowOracle) fateOf(j *flowJob, run flowEvent, dead []*flowJob) effectFa
 // whyNotUndone returns the exception that explains why an undo has not succeeded, or effectStays if there is none. It traces the undo
 // up the tree, from each child that may have succeeded to its parent.
 func (o *flowOracle) whyNotUndone(undo *flowJob, dead []*flowJob) effectFate {
-	handedAt := 0 // by when the descendants of j that had the undo have succeeded
+	if slices.Contains(dead, undo) && o.mayBeHeld(undo) {
+		return effectHeld
+	}
 	for j := undo.undoOf; ; j = j.parent {
 		switch {
 		case slices.Contains(dead, j):
 			return effectDead
-		case !undo.callOfUndo().hasToken && !o.hasSucceeded(j) && o.mayBeDismissed(j) && !o.isReplacedWhileAlone(j, handedAt):
-			return effectNoToken
 		case o.mayHaveSucceeded(j) && !j.isChild():
 			return effectSucceeded
 		case o.mayHaveSucceeded(j):
-			handedAt = max(handedAt, min(o.events[j].firstAt(finishReturns), o.successSeenAt(j)))
 		case o.mayBeStopped(undo) || o.mayBeDisplaced(undo):
 			return effectUndoCancelled
 		default:
 			return effectStays
 		}
 	}
-}
-
-// retriesOfDead returns the calls of RunNow that may have found a job after its last death.
-func (o *flowOracle) retriesOfDead(j *flowJob) []*flowOrder {
-	return o.ordersFor(j, o.events[j].of(jobDies, nil).last().at, orderRetry)
-}
-
-// isReplacedWhileAlone reports whether RunNow has ended a dead job for certain while all later ones of its id were dead too. The call has
-// to begin after handedAt, since a child that succeeds later runs only the undos with a token.
-func (o *flowOracle) isReplacedWhileAlone(j *flowJob, handedAt int) bool {
-	retries := o.retriesOfDead(j)
-	if len(retries) == 0 || !retries[0].isDone || !slices.Contains(retries[0].dead, j) || retries[0].from < handedAt {
-		return false
-	}
-	retry := retries[0]
-	later := slices.DeleteFunc(o.successors(j), func(later *flowJob) bool { return o.events[later].firstAt(jobSent) > retry.to })
-	return len(later) > 0 && !slices.ContainsFunc(o.line(j), func(other *flowJob) bool {
-		events := o.events[other]
-		hasEndedBefore := events.firstAt(finishReturns) < o.events[j].firstAt(jobSent)
-		return !slices.Contains(retry.dead, other) && events.firstAt(jobSent) < retry.to && !hasEndedBefore
-	})
-}
-
-// mayBeAlone reports whether RunNow may have ended a dead job while no later one of its id was open.
-func (o *flowOracle) mayBeAlone(j *flowJob) bool {
-	return slices.ContainsFunc(o.retriesOfDead(j), func(retry *flowOrder) bool {
-		return !slices.ContainsFunc(o.successors(j), func(later *flowJob) bool {
-			events := o.events[later]
-			mayHaveEnded := min(events.firstAt(finishBegins), events.firstAt(jobDies), o.firstStopAt(later)) < retry.to
-			return events.firstAt(jobStored) < retry.from && !mayHaveEnded
-		})
-	})
 }

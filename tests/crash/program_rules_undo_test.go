@@ -1,7 +1,9 @@
 package crash
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 )
 
 // This file has the oracle's rules for Undo. One that is enqueued twice breaks the rules for tokens, or for a finished job.
@@ -91,9 +93,24 @@ func (o *flowOracle) heldBy(j *flowJob) (undos []heldUndo) {
 	return undos
 }
 
+// mayBeHeld reports whether a job is an undo that may be late, and may go by the id of a workflow.
+func (o *flowOracle) mayBeHeld(undo *flowJob) bool {
+	if undo.undoOf == nil {
+		return false
+	}
+	mayGoByID, mayBeLate := !undo.callOfUndo().hasToken, false
+	for j := undo.undoOf; j != nil; j = cmp.Or(j.parent, j.firstRound.undoOf) {
+		mayGoByID = mayGoByID || j.id != "" && strings.Contains(undo.id, j.id)
+		hasRival := slices.ContainsFunc(o.line(j), func(other *flowJob) bool { return other.firstRound != j.firstRound })
+		isLeftBehind := j != undo.undoOf && o.mayBeStopped(j) // the queue may not know what has become of its id
+		mayBeLate = mayBeLate || hasRival && (j != undo.undoOf || o.events[j].has(jobDies)) || isLeftBehind
+	}
+	return mayGoByID && mayBeLate
+}
+
 // mayBeOver reports whether an undo may have let the next one go on.
 func (o *flowOracle) mayBeOver(undo *flowJob) bool {
-	if o.events[undo].has(finishBegins) {
+	if o.events[undo].has(finishBegins) || o.mayBeHeld(undo) {
 		return true
 	}
 	return (o.mayBeStopped(undo) || o.mayBeDisplaced(undo)) && !o.isRunning(undo)
@@ -145,8 +162,8 @@ func (o *flowOracle) checkUndoStart(undo *flowJob) {
 		return
 	}
 	holder := holders[0]
-	o.require(o.mayBeStopped(holder) || undo.callOfUndo().hasToken || o.mayBeAlone(holder), undo,
-		"undo: it has no token, and starts beside an open job with the id of %s", holder.name)
+	o.require(o.mayBeStopped(holder) || undo.callOfUndo().hasToken, undo,
+		"undo: it has no token, and starts after a later job has had the id of %s", holder.name)
 	o.require(!o.isRunning(holder), undo, "undo: it starts while the handler of %s runs", holder.name)
 	if o.treeEnd(holder) != nil {
 		for _, j := range o.jobs {
@@ -163,7 +180,7 @@ func (o *flowOracle) checkUndoStart(undo *flowJob) {
 		return
 	}
 	for _, other := range held {
-		if mayBeDropped := !other.job.callOfUndo().hasToken && o.mayBeDisplaced(holder); other.job == undo || mayBeDropped {
+		if other.job == undo || o.mayBeHeld(other.job) {
 			continue
 		}
 		hasStarted := o.events[other.job].has(jobStarts)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -371,12 +372,15 @@ func (op *flowOperator) listInFull(states ...stream.JobState) (jobs []listedJob)
 			name, _ := parseArguments(args)
 			planned, _ := op.jobs.Load(name)
 			j := planned.(*flowJob)
-			o.require(listed.State != stream.JobDead || o.events[j].has(jobDies), j, "death: %s", listed.LastError)
+			o.require(listed.State != stream.JobDead || o.events[j].has(jobDies) || isHeld(listed) && o.mayBeHeld(j), j,
+				"death: %s", listed.LastError)
 			jobs = append(jobs, listedJob{listed, j})
 		})
 	}
 	return jobs
 }
+
+func isHeld(j stream.Job) bool { return strings.HasPrefix(j.LastError, "late undo is held") }
 
 // redeem waits for the job of a stored ticket. It returns an error if it has got no answer.
 func (p *flowProcess) redeem(ctx context.Context, stored flowTicket) error {
@@ -452,7 +456,12 @@ func (op *flowOperator) settle() {
 	for began := time.Now(); ; time.Sleep(10 * flowTick) {
 		synctest.Wait()
 		open := op.list(openStates...)
-		deadUndos := slices.DeleteFunc(op.list(stream.JobDead), func(j *flowJob) bool { return j.kind != undoKind })
+		var deadUndos []*flowJob
+		for _, listed := range op.listInFull(stream.JobDead) {
+			if listed.plan.kind == undoKind && !isHeld(listed.Job) {
+				deadUndos = append(deadUndos, listed.plan)
+			}
+		}
 		isAnyRunning := false // no list has a cancelled job, but undos wait for its handler
 		op.judge(func(o *flowOracle) { isAnyRunning = slices.ContainsFunc(o.jobs, o.isRunning) })
 		if len(open)+len(deadUndos) == 0 && !isAnyRunning {

@@ -108,9 +108,6 @@ type Undos struct {
 	Jobs int `json:"jobs"`
 	// Steps names the steps whose tokens the handler has asked for since its last Undo.
 	Steps []string `json:"steps,omitzero"`
-	// IsInBranch says that the call was not on the handler's own goroutine. Other goroutines may then have added to Steps, or taken
-	// from them.
-	IsInBranch bool `json:"in_branch,omitzero"`
 	// IsHandled says that the program had a handler for the kind of each record. A stored note may lack it even so.
 	IsHandled bool `json:"handled,omitzero"`
 }

@@ -80,9 +80,10 @@ func Digest(text string) string {
 	return base32.StdEncoding.EncodeToString(sum[:20])
 }
 
+const digestLength = 32
+
 // ContainsDigest reports whether a text has a part with the form of a Digest.
 func ContainsDigest(text []byte) bool {
-	const digestLength = 32
 	length := 0
 	for _, c := range text {
 		if strings.IndexByte(base32Alphabet, c) < 0 {
@@ -92,4 +93,20 @@ func ContainsDigest(text []byte) bool {
 		}
 	}
 	return false
+}
+
+// WithoutDigests returns a copy of a text in which each part that is a Digest and no longer has been overwritten with zeros.
+func WithoutDigests(text []byte) []byte {
+	text = slices.Clone(text)
+	start := 0
+	for i := range len(text) + 1 {
+		if i < len(text) && strings.IndexByte(base32Alphabet, text[i]) >= 0 {
+			continue
+		}
+		if i-start == digestLength {
+			clear(text[start:i])
+		}
+		start = i + 1
+	}
+	return text
 }

@@ -3,11 +3,11 @@
 //   - duplicates.go drops a record whose id is taken. arrivals.go knows when records have arrived, so that this does not depend on when
 //     the queue reads them.
 //   - replace.go passes an id on to a record that replaces its job. successors.go orders such records while they are unread, and
-//     versions.go the dead jobs of an id. idle.go knows whether an id has had a success since one of those, and later.go whether it
-//     has had any later job.
+//     versions.go the dead jobs of an id. success.go knows whether an id has had a success since one of those, and later.go whether
+//     it has had any later job.
 //
-// The package owns the remembered ids, the marks of arrivals, the successors and the notes of idle.go in the tables. It marks jobs as
-// replaced or superseded, and finishes an owner whose record has left the log. Everything in it needs the queue's lock.
+// The package owns the remembered ids, the marks of arrivals, the successors and the notes of success.go in the tables. It marks jobs
+// as replaced or superseded, and finishes an owner whose record has left the log. Everything in it needs the queue's lock.
 package ids
 
 import (

@@ -224,19 +224,12 @@ func handOverUndo(p *ledger.Partition, d *departure, n jobtable.Note, to *parent
 	if err != nil {
 		return err
 	}
-	hasToken, err := tookTokenBefore(p.Table, d.report.Entry.Offset, &undo)
-	if err != nil {
-		return err
-	}
 	if d.totals.HandedOrder == 0 {
 		totals.Order = timeline.NextOrder(p.Queue, totals) + d.totals.Undos
 		d.totals.HandedOrder = totals.Order
 	}
 	undo.Order = d.totals.HandedOrder
 	to.partition.Table.SetUndo(to.job.Offset, &undo)
-	if hasToken {
-		to.partition.Table.SetNote(to.job.Offset, jobtable.Note{Kind: jobtable.UndoTokenNote, Name: undo.NoteName()})
-	}
 	totals.Undos++
 
 	d.totals.HandedOrder--

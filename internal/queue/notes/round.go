@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -70,11 +69,10 @@ type roundEnd struct {
 	job       *jobtable.Job
 	totals    jobtable.NoteTotals // as they will be
 
-	notes      []string // of the handler
-	calls      []jobtable.Event
-	tokenUndos []string // the note names of the undos for which tookTokenBefore is true
-	signals    []jobtable.SignalFacts
-	children   []string
+	notes    []string // of the handler
+	calls    []jobtable.Event
+	signals  []jobtable.SignalFacts
+	children []string
 	// indirect lists the children that are open or dead. They stay in the tree, and hand over their undos if they succeed.
 	indirect []ledger.Key
 	kept     []jobtable.Note // the new round gets these
@@ -87,32 +85,11 @@ func (r *roundEnd) read() (err error) {
 	if r.calls, err = callsOf(r.partition, r.job); err != nil {
 		return err
 	}
-	err = cmp.Or(r.readHandlerNotes(), r.readUndos(), r.forEachNote(jobtable.SignalNote, r.readSignal))
+	err = cmp.Or(r.readHandlerNotes(), r.forEachNote(jobtable.SignalNote, r.readSignal))
 	if err == nil && r.totals.Children > 0 {
 		err = r.forEachNote(jobtable.ChildNote, r.readChild)
 	}
 	return err
-}
-
-// readUndos finds the undos of this round for which tookTokenBefore is true. It has to ask now, while the round's calls are still stored.
-func (r *roundEnd) readUndos() error {
-	first := slices.IndexFunc(r.calls, func(e jobtable.Event) bool { return e.Kind == callnote.Undo })
-	t := r.partition.Table
-	for from := ""; first >= 0; {
-		undo, ok, err := t.NewestUndo(r.job.Offset, from)
-		if !ok || undo.Order < r.calls[first].Order {
-			return err
-		}
-		hasToken, err := tookTokenBefore(t, r.job.Offset, &undo)
-		if err != nil {
-			return err
-		}
-		if hasToken {
-			r.tokenUndos = append(r.tokenUndos, undo.NoteName())
-		}
-		from = undo.NoteName() + "\x00"
-	}
-	return nil
 }
 
 // readHandlerNotes lists the handler's notes for removal. It keeps the progress, which belongs to the whole job.
@@ -197,9 +174,6 @@ func (r *roundEnd) apply() {
 	for _, e := range r.calls {
 		p.Table.RemoveRoundNote(offset, &r.totals, jobtable.CallNote, timeline.NoteOf(&e))
 		timeline.Add(p, offset, &r.totals, e)
-	}
-	for _, name := range r.tokenUndos {
-		p.Table.SetNote(offset, jobtable.Note{Kind: jobtable.UndoTokenNote, Name: name})
 	}
 	for _, s := range r.signals {
 		p.Table.RemoveSignal(offset, &r.totals, s.Name)

@@ -16,9 +16,8 @@ import (
 // Revival is a running call of RunNow.
 type Revival struct {
 	operator *Operator
-	selects  func(*ledger.Partition, jobtable.Job) bool
-	// releasesHeldUndos is the result of query.Filter.ReleasesHeldUndos.
-	releasesHeldUndos bool
+	filter   query.Filter
+	selects  func(*ledger.Partition, jobtable.Job) bool // applies the filter
 	// parents are revived last. Otherwise a parent could run, and die of a child that the call is about to revive.
 	parents []deadParent
 }
@@ -28,15 +27,16 @@ type deadParent struct {
 	ancestors int
 }
 
-// RunNow makes the selected jobs ready if they are scheduled, retrying or dead. A dead job starts again with its first attempt. It is
-// finished instead if a later job has taken its place, or if another job blocks its id.
+// RunNow makes the selected jobs ready if they are scheduled, retrying or dead. A dead job starts again with its first attempt. It stays
+// dead if a later job of its id has succeeded, unless the filter names it. It is finished instead if a later job has taken its place, or
+// if another job blocks its id.
 func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	f.NarrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, rules.DeadStates...))
 	if err := o.awaitHistory(ctx, &f); err != nil {
 		return 0, err
 	}
 	o.classifyForRevival(ctx, &f)
-	r := Revival{operator: o, selects: selector(f), releasesHeldUndos: f.ReleasesHeldUndos()}
+	r := Revival{operator: o, filter: f, selects: selector(f)}
 	n, err := o.change(ctx, f, r.runOrDefer)
 	if len(r.parents) == 0 {
 		return n, err
@@ -45,17 +45,16 @@ func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	return n + more, cmp.Or(err, parentsErr)
 }
 
-// awaitHistory waits for the history if a filter may select several dead jobs of an id, and those may have undos. Without the history,
-// the undos of the earlier jobs would be dropped in doubt; see ids.Registry.IsIdle.
+// awaitHistory waits for the history if that may decide whether a dead job comes back; see ids.HasLaterSuccess.
 func (o *Operator) awaitHistory(ctx context.Context, f *query.Filter) error {
 	q := o.queue
-	if !q.IsHistoryPending() || !f.Wants(jobtable.Dead) || f.Offset != nil {
+	if !q.IsHistoryPending() || !f.Wants(jobtable.Dead) || f.RepeatsWork() {
 		return nil
 	}
 	if err := q.LockWithin(ctx); err != nil {
 		return err
 	}
-	isNeeded := q.MayHaveUndos() && ids.HasDead(q)
+	isNeeded := ids.HasDead(q)
 	q.Unlock()
 	if !isNeeded {
 		return nil
@@ -85,7 +84,15 @@ func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int6
 	if !part.State.IsDead() {
 		return r.operator.runNow(p, span, part)
 	}
-	if rules.IsHeldUndo(part.Reason) && !r.releasesHeldUndos {
+	if rules.IsHeldUndo(part.Reason) && !r.filter.ReleasesHeldUndos() {
+		return 0, nil
+	}
+	switch staysDead, err := r.staysDead(p, &part); {
+	case err != nil:
+		return 0, err
+	case staysDead:
+		p.Queue.Drops.Warn("job stays dead, since a later job of its id has succeeded; select it by its offset to do the work again",
+			"queue", p.Queue.Name, "id", part.ID, "partition", p.TP, "offset", part.Offset)
 		return 0, nil
 	}
 	if part.ID != "" {
@@ -111,10 +118,21 @@ func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int6
 	return 0, err
 }
 
+// staysDead reports whether the call leaves out a selected job, since a later job has done its work.
+func (r *Revival) staysDead(p *ledger.Partition, job *jobtable.Job) (bool, error) {
+	if r.filter.RepeatsWork() {
+		return false, nil
+	}
+	return ids.HasLaterSuccess(p, job)
+}
+
 // replaceEarlierVersions supersedes all selected dead jobs of an id except the last, so that only the last is revived. It finishes the
 // superseded workflows at once, so that the last job waits for their undos.
 func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job) error {
-	earlier, err := ids.SupersedeEarlierVersions(p.Queue, job, r.selects)
+	earlier, err := ids.SupersedeEarlierVersions(p.Queue, job, func(p *ledger.Partition, version jobtable.Job) bool {
+		staysDead, err := r.staysDead(p, &version)
+		return !staysDead && err == nil && r.selects(p, version)
+	})
 	if err != nil {
 		return err
 	}
@@ -126,13 +144,7 @@ func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job)
 		if !version.Is(jobtable.HasNotes) || !version.Is(jobtable.Superseded) {
 			continue
 		}
-		e := rules.Event{Kind: rules.RanNow}
-		if p.Queue.MayHaveUndos() {
-			if e.IsIDIdle, err = r.operator.ids.IsIdle(at.Partition, &version); err != nil {
-				return err
-			}
-		}
-		if _, err := r.operator.endWait(at.Partition, version, version, e); err != nil {
+		if _, err := r.operator.runNow(at.Partition, version, version); err != nil {
 			return err
 		}
 	}

@@ -49,6 +49,10 @@ func (f *Filter) Wants(state jobtable.State) bool {
 // and must not remove the undo that an earlier cancel has started.
 func (f *Filter) CancelsOpenUndos() bool { return f.Kind != "" || f.Offset != nil }
 
+// RepeatsWork reports whether RunNow with this filter revives a dead job even if a later job of its id has succeeded. Only an offset names
+// that job, since both have the id.
+func (f *Filter) RepeatsWork() bool { return f.Offset != nil }
+
 // ReleasesHeldUndos reports whether RunNow with this filter is meant for held undos too. A retry of all dead jobs, or of a kind, is not.
 func (f *Filter) ReleasesHeldUndos() bool {
 	return f.Offset != nil || rules.IsHeldUndo(f.Error) || f.ErrorKind != ""

@@ -18,6 +18,8 @@ type Job struct {
 	HasNotes bool
 	// IsUndo says that it is an undo, or a descendant of one. It is set with Record, for a job that is open or dead.
 	IsUndo bool
+	// HasLaterSuccess is the result of ids.HasLaterSuccess. It is set with Record.
+	HasLaterSuccess bool
 	// Position is set in the order ByState.
 	Position Position
 	// These are set for a job from the history or from Wait. Started is its last attempt, by the wall clock in ms, or 0.

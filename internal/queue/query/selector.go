@@ -2,6 +2,7 @@ package query
 
 import (
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
@@ -90,7 +91,8 @@ func (s *selector) readRecord(job *Job) bool {
 	totals, err := notes.TotalsOf(p, status)
 	job.HasNotes = totals.Notes+totals.Children > 0 || err != nil
 	if status.State != jobtable.Accepted {
-		job.IsUndo, _ = notes.IsUndo(p, status) // a change of the job reports the error
+		job.IsUndo, _ = notes.IsUndo(p, status) // a change of the job reports these errors
+		job.HasLaterSuccess, _ = ids.HasLaterSuccess(p, status)
 	}
 	switch {
 	case status.State == jobtable.Retrying:

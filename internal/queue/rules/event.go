@@ -99,7 +99,6 @@ type Event struct {
 
 	IsDuplicate  bool // Classified, RanNow: another job blocks its id
 	IsSuperseded bool // Classified, RanNow: a later record has replaced it already
-	IsIDIdle     bool // RanNow with IsSuperseded: no other job of its id is open, or has succeeded since its death
 	IsBehindTxn  bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
 	WasHeld      bool // GotSlot: it has really waited for the slot
 	IsUnclaimed  bool // SetAside: no worker runs its kind

@@ -109,6 +109,18 @@ func (u *Unwinder) lookUp(at ledger.Key, job *jobtable.Job) (l lineage, _ error)
 // nor runs undos, since the ending then cannot touch its work.
 func holdsID(e *jobtable.Ending) bool { return e.IsTree || !e.SkipsUndo }
 
+// delaysNextJob is holdsID without the endings for which waiting would gain nothing. After an error, the next job waits.
+func delaysNextJob(p *ledger.Partition, e *jobtable.Ending) bool {
+	if !holdsID(e) || e.IsTree {
+		return e.IsTree
+	}
+	if v, _, _ := p.Table.Verdict(e.Offset); v.Outcome == jobtable.WasDuplicate { // the other job has been open all along
+		return false
+	}
+	isLate, _, _ := p.Table.HasLaterSuccess(e.Offset)
+	return !isLate || !p.Queue.Settings.HoldLateUndos // or else all its undos are held
+}
+
 // isBeingUndone reports whether a job with this id has an ending that holds the id. It ignores the endings of the ancestors, since those
 // wait for the job that is about to start.
 func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error) {
@@ -134,7 +146,7 @@ func (u *Unwinder) isBeingUndone(id string, ancestors []ledger.Key) (bool, error
 			case !found || e.ID != id: // its table has been cleared
 				t.Jobs.RemoveEndingID(id, at)
 				p.MarkUnsaved()
-			case holdsID(&e) && !holdsAllUndos(p, &e) && !slices.Contains(ancestors, p.Key(at.Offset)):
+			case delaysNextJob(p, &e) && !slices.Contains(ancestors, p.Key(at.Offset)):
 				return true, nil
 			}
 		}

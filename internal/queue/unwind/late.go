@@ -1,6 +1,7 @@
 package unwind
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -14,9 +15,6 @@ import (
 // the children that outlive that job. Such undos are late: one that finds its effect by the id reverses the work of the later job.
 //
 // An undo is judged before each start of its job, since a later job may come while the undo waits behind a backlog or for a retry.
-
-// lateRemark is what the timeline says of a late undo that is not held.
-const lateRemark = "late undo: it may reverse the work of a later job with its workflow's id"
 
 // The pauses of an undo whose transaction is still ending, and of one that needs the history while that is being loaded.
 const (
@@ -44,16 +42,7 @@ func noteLaterJob(p *ledger.Partition, dead *jobtable.Job, e *rules.Event) {
 	}
 }
 
-// holdsAllUndos reports whether an ending does nothing but hold its undos, so that the next job of its id need not wait for it.
-func holdsAllUndos(p *ledger.Partition, e *jobtable.Ending) bool {
-	if e.IsTree || !p.Queue.Settings.HoldLateUndos {
-		return false
-	}
-	isLate, _, _ := p.Table.HasLaterSuccess(e.Offset) // after an error, the next job waits
-	return isLate
-}
-
-// gateUndo is the part of Gate for the job of an undo. It reports a late undo, or holds it. ancestors begins with the job that is undone.
+// gateUndo is the part of Gate for the job of an undo. It holds a late undo that may do harm. ancestors begins with the job that is undone.
 func (u *Unwinder) gateUndo(p *ledger.Partition, job *jobtable.Job, ancestors []ledger.Key) (mayStart bool, _ error) {
 	q := u.queue
 	of := ancestors[0]
@@ -76,17 +65,29 @@ func (u *Unwinder) gateUndo(p *ledger.Partition, job *jobtable.Job, ancestors []
 	if current.job.Place != p.StoredPlace(job.Offset) { // it was held, and an operator has released it
 		return true, nil
 	}
-	attrs := []any{"queue", q.Name, "id", id, "undo", current.undo.Name, "partition", p.TP, "offset", job.Offset}
-	if q.Settings.HoldLateUndos {
-		q.Drops.Warn("late undo waits for an operator, since its workflow's id has a later job, or may have had one", attrs...)
-		return false, u.hold(p, job, &current)
+	workflowIDs, err := idsOf(ancestors)
+	if err != nil {
+		return false, postpone(p, job, unreadablePause)
 	}
-	if string(current.job.Value) != lateRemark {
-		q.Drops.Warn("undo runs although its workflow's id has a later job, or may have had one; unless it finds its effect by a token, "+
-			"it reverses that job's work; see QueueConfig.HoldLateUndos", attrs...)
-		current.setEnd(jobtable.End{Value: []byte(lateRemark)})
+	if !q.Settings.HoldLateUndos && goesByToken(&current.undo, append(workflowIDs, id)) {
+		return true, nil
 	}
-	return true, nil
+	q.Drops.Warn("late undo waits for an operator, since its workflow's id has a later job, or may have had one", "queue", q.Name,
+		"id", id, "undo", current.undo.Name, "partition", p.TP, "offset", job.Offset)
+	return false, u.hold(p, job, &current)
+}
+
+// idsOf returns the ids that the endings and verdicts of these jobs know. Some may be "".
+func idsOf(jobs []ledger.Key) (known []string, _ error) {
+	for _, at := range jobs {
+		e, _, endingErr := at.Partition.Table.Ending(at.Offset)
+		v, _, err := at.Partition.Table.Verdict(at.Offset)
+		if err := cmp.Or(endingErr, err); err != nil {
+			return nil, err
+		}
+		known = append(known, e.ID, v.ID, v.From)
+	}
+	return known, nil
 }
 
 // hold makes the job of an undo dead, and lets the ending continue without it.
@@ -100,7 +101,7 @@ func (u *Unwinder) hold(p *ledger.Partition, job *jobtable.Job, current *current
 }
 
 // findLaterJob reports whether the undos of ancestors[0] are late, and for which id. They also count as late if a job has outlived a
-// parent of which the queue knows nothing any more; the id is then that job's own. Errors: ledger.ErrHistoryPending.
+// parent of which the queue knows nothing any more. Errors: ledger.ErrHistoryPending.
 func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
 	for i, at := range ancestors {
 		t := at.Partition.Table
@@ -109,8 +110,10 @@ func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
 			return "", false, err
 		}
 		if hasEnding {
-			if isLate, _, err := t.HasLaterSuccess(at.Offset); isLate || err != nil {
-				return e.ID, isLate, err
+			hasLaterJob, _, noteErr := t.HasLaterSuccess(at.Offset)
+			v, _, err := t.Verdict(at.Offset)
+			if err := cmp.Or(noteErr, err); hasLaterJob || v.Runs == jobtable.LateUndos || err != nil {
+				return e.ID, err == nil, err
 			}
 		}
 		if i == 0 || e.IsTree { // any further job of this id waits for the undo
@@ -144,7 +147,7 @@ func judgeParent(parent, child ledger.Key) (id string, isLate bool, _ error) {
 		return "", false, err
 	}
 	link, _, err := child.Partition.Table.Link(child.Offset)
-	return v.ID, !isKnown || link.Name == "", err
+	return cmp.Or(v.From, v.ID), !isKnown || link.Name == "", err
 }
 
 // endOf returns how a job has ended. An open job has no outcome. isKnown is false for a finished job that the history does not list.

@@ -123,7 +123,8 @@ func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Not
 	case isSpared(v):
 		return goesOn, nil
 	}
-	return goesOn, passVerdict(other, job, forDescendants(v))
+	v.From = cmp.Or(v.From, e.ID)
+	return goesOn, passVerdict(other, job, v)
 }
 
 // findLinked returns the partition of a place, and whether the job there is still linked to parent.

@@ -9,7 +9,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
-	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -33,9 +32,8 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 		return waits, err
 	case !ok || isSpared(v):
 		return waits, u.complete(p, e, v.Outcome)
-	}
-	if hasDropped, err := u.dropUndos(p, e, v); hasDropped || err != nil {
-		return goesOn, err
+	case v.Runs == jobtable.NoUndos:
+		return goesOn, u.dropUndos(p, e, v)
 	}
 
 	job, isEnqueued, err := p.Table.UndoJob(e.Offset, undo.NoteName())
@@ -68,14 +66,14 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 	return goesOn, nil
 }
 
-// dropUndos drops the next undos, up to one that the verdict runs. It reports whether there were any.
-func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (hasDropped bool, err error) {
+// dropUndos drops the next undos.
+func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (err error) {
 	q := u.queue
 	var names []string
-	for v.Runs != jobtable.AllUndos && len(names) < q.Limits.Chunk && err == nil {
+	for len(names) < q.Limits.Chunk && err == nil {
 		var undo jobtable.Undo
-		var isDropped bool
-		if undo, isDropped, err = nextToDrop(p, e, v); !isDropped {
+		var ok bool
+		if undo, ok, err = p.Table.NewestUndo(e.Offset, e.Child); !ok {
 			break
 		}
 		q.Spend(ledger.JobCost)
@@ -85,7 +83,7 @@ func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable
 		}
 	}
 	if len(names) == 0 {
-		return false, err
+		return err
 	}
 
 	message := "job has ended, and its undos do not run"
@@ -94,21 +92,11 @@ func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable
 	}
 	q.Drops.Warn(message, "queue", q.Name, "id", e.ID, "partition", p.TP, "offset", e.Offset, "undos", len(names),
 		"names", names[:min(len(names), maxLoggedNames)], "cause", v.Cause)
-	return true, err
+	return err
 }
 
 // maxLoggedNames bounds the names of undos in one logged line.
 const maxLoggedNames = 10
-
-// nextToDrop returns the newest remaining undo, and whether the verdict drops it. The verdict must not be one that runs all undos.
-func nextToDrop(p *ledger.Partition, e *jobtable.Ending, v jobtable.Verdict) (_ jobtable.Undo, isDropped bool, _ error) {
-	undo, ok, err := p.Table.NewestUndo(e.Offset, e.Child)
-	if !ok || v.Runs == jobtable.NoUndos {
-		return undo, ok, err
-	}
-	hasToken, err := notes.HasToken(p.Table, e.Offset, e.ID, &undo)
-	return undo, !hasToken && err == nil, err
-}
 
 // passUndo removes an undo that has run or is dropped, and stores its outcome for the timeline.
 func (u *Unwinder) passUndo(p *ledger.Partition, e *jobtable.Ending, undo *jobtable.Undo, job jobtable.UndoJob) error {
@@ -155,9 +143,6 @@ func (u *Unwinder) NoteUndoJobEnd(of ledger.Key, at jobtable.Place, end jobtable
 
 	if end.Outcome == jobtable.Succeeded {
 		end.Value = nil // nothing reads the result
-		if string(current.job.Value) == lateRemark {
-			end.Value = current.job.Value
-		}
 	}
 	if end.Outcome == jobtable.Died {
 		u.queue.Drops.Error("undo is dead, and holds back the others until it is run again or cancelled", "queue", u.queue.Name,

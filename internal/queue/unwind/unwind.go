@@ -4,7 +4,7 @@
 //  1. If the order is for the tree, its descendants are cancelled, each with an ending of its own (tree.go).
 //  2. It waits for its handler, and for the descendants that are ending. Descendants that keep running get its verdict (verdict.go).
 //  3. Its undos are enqueued, each after the success of the last, or are dropped, which is logged and in the timeline (undo.go).
-//     An undo that could reverse the work of a later job is reported, or held (late.go).
+//     An undo that could reverse the work of a later job is held (late.go).
 //  4. Its report is passed on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
 // A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos

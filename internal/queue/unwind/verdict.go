@@ -1,6 +1,7 @@
 package unwind
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -24,22 +25,7 @@ var (
 	removed   = jobtable.Verdict{Cause: "the record of the job has left the log"}
 	orphaned  = jobtable.Verdict{Cause: "the job has succeeded after its parent had ended, and that is not known to have been cancelled"}
 	leftOver  = jobtable.Verdict{Cause: "the job has lost its record, or an earlier Runnel has ended it"}
-	displaced = jobtable.Verdict{
-		Runs:  jobtable.UndosWithToken,
-		Cause: "a later job has had the id, and an undo without a Token could reverse the work of that one",
-	}
-	// overtaken is the verdict for a dead job whose undos all run before a later dead job of its id is revived; see forDescendants.
-	overtaken = jobtable.Verdict{Runs: jobtable.AllUndos, Cause: displaced.Cause}
 )
-
-// forDescendants returns the verdict for the descendants that outlive a job with the verdict v. That is v itself, except that overtaken
-// becomes displaced, since the descendants succeed only when the later job of the id is open again.
-func forDescendants(v jobtable.Verdict) jobtable.Verdict {
-	if v.Runs == overtaken.Runs && v.Cause != "" {
-		return displaced
-	}
-	return v
-}
 
 // verdictAfter returns the verdict for a job that an event has finished without an order. ok is false if the job has succeeded.
 func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, ok bool) {
@@ -47,10 +33,8 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 	switch {
 	case sabotage.On(sabotage.DisplacedNotUndone) && (e.IsSuperseded || e.IsDuplicate):
 		v = dismissed
-	case e.IsSuperseded && e.IsIDIdle:
-		v = overtaken
-	case e.IsSuperseded || e.IsDuplicate:
-		v = displaced
+	case e.IsSuperseded || e.IsDuplicate: // its undos are late
+		v = runAll
 	case e.Kind == rules.Dismissed:
 		v = dismissed
 	case outcome == jobtable.WasRemoved:
@@ -67,7 +51,7 @@ func verdictAfter(old, job *jobtable.Job, e *rules.Event) (v jobtable.Verdict, o
 func (u *Unwinder) enforce(p *ledger.Partition, offset int64, v jobtable.Verdict, end jobtable.End) {
 	// The stored ending can only say all undos or none, and has no outcome Succeeded. The verdict in the note has the exact facts.
 	e := jobtable.Ending{Offset: offset, ID: v.ID, Stage: jobtable.AwaitChildren, End: end}
-	e.SkipsUndo = v.Runs != jobtable.AllUndos || !u.queue.MayHaveUndos() // in a queue without undos, this keeps it from holding the id
+	e.SkipsUndo = v.Runs == jobtable.NoUndos || !u.queue.MayHaveUndos() // in a queue without undos, this keeps it from holding the id
 	if end.Outcome == jobtable.Succeeded {
 		e.Outcome = jobtable.WasCancelled
 	}
@@ -175,7 +159,8 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 		if v, err = verdictOn(above, &e); isSpared(v) {
 			v = orphaned
 		}
-		return forDescendants(v), true, err
+		v.From = cmp.Or(v.From, e.ID)
+		return v, true, err
 	case o.Parent.Is(jobtable.Superseded):
 		// The parent was replaced while it was dead and had no undos. It stays dead, and never comes back.
 		return runAll, true, nil
@@ -220,13 +205,9 @@ func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, is
 	if hasLeftUndos(p.Queue, events) {
 		return skipped, true, nil
 	}
-	isReplacement := func(e jobtable.Event) bool {
-		return e.Kind == jobtable.EventChange && e.Outcome == jobtable.OutcomeReplaced
-	}
-	if ended.Outcome == jobtable.WasReplaced && !slices.ContainsFunc(events, isReplacement) { // RunNow has finished it
-		return displaced, true, nil
-	}
-	return runAll, true, nil
+	v = runAll
+	v.From = ended.ID
+	return v, true, nil
 }
 
 // maxReadTimelines bounds the reads of hasLeftUndos.

@@ -34,9 +34,8 @@ const (
 	IndirectNote NoteKind = 12
 
 	verdictNote NoteKind = 13
-	// UndoTokenNote has no value. It has the name of an UndoNote that came from a child or an earlier round, and says that a
-	// token was taken for that undo.
-	UndoTokenNote NoteKind = 14
+	// Stored tables may have empty notes of the kind 14, which nothing reads.
+
 	// roundNote holds a Round.
 	roundNote NoteKind = 15
 	// fatalMessageNote holds a FatalMessage.

@@ -9,6 +9,8 @@ type Verdict struct {
 	Outcome Outcome
 	ID      string // of the job
 	Cause   string // why the undos that do not run are dropped
+	// From is the id of the job above whose end has led to the verdict. A stored verdict may lack it.
+	From string
 }
 
 // UndoScope says which of a job's undos run. The numbers are stored.
@@ -17,8 +19,8 @@ type UndoScope uint8
 const (
 	// NoUndos drops all undos.
 	NoUndos UndoScope = iota
-	// UndosWithToken runs only the undos that can affect nothing but the effects of their own job.
-	UndosWithToken
+	// LateUndos is only read from stored verdicts. It is AllUndos, and says that the undos are late.
+	LateUndos
 	// AllUndos runs all undos.
 	AllUndos
 )
@@ -26,7 +28,11 @@ const (
 // Note returns the verdict as a note of its job.
 func (v *Verdict) Note() Note {
 	value := appendVarints(nil, int64(v.Runs), int64(v.Outcome))
-	return Note{Kind: verdictNote, Value: appendText(appendText(value, v.ID), v.Cause)}
+	value = appendText(appendText(value, v.ID), v.Cause)
+	if v.From != "" {
+		value = appendText(value, v.From)
+	}
+	return Note{Kind: verdictNote, Value: value}
 }
 
 // Verdict returns the verdict on the undos of the job at an offset.
@@ -43,6 +49,9 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	v := Verdict{Runs: UndoScope(r.upTo(int64(AllUndos))), Outcome: Outcome(r.upTo(int64(outcomeCount - 1)))}
 	v.ID = r.text(MaxID)
 	v.Cause = r.text(math.MaxInt32)
+	if len(r.rest) > 0 {
+		v.From = r.text(MaxID)
+	}
 	if r.failed {
 		return Verdict{}, corrupt("verdict on the undos of a job", value)
 	}
@@ -50,7 +59,7 @@ func decodeVerdict(value []byte) (Verdict, error) {
 }
 
 // SetHasLaterSuccess records, for the job at an offset, whether another job with the same id has succeeded since this job first
-// died with undos or descendants. Once the job is finished, any later job that has begun its work counts.
+// died. Once the job is finished, any later job that has begun its work counts.
 func (t *Table) SetHasLaterSuccess(offset int64, hasLaterSuccess bool) {
 	var value []byte
 	if hasLaterSuccess {

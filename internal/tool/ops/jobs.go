@@ -179,18 +179,14 @@ type JobsChanged struct {
 	Executed bool `json:"executed"`
 	// StillWaiting counts the jobs of RunJobsNow that stay suspended; see Job.IgnoresRunNow.
 	StillWaiting int `json:"still_waiting,omitzero"`
-	// Repeats counts the ids of the selected dead jobs for which another job has succeeded since. MayHaveMoreRepeats says that not all
-	// dead jobs were checked.
-	Repeats            int  `json:"repeats,omitzero"`
-	MayHaveMoreRepeats bool `json:"may_have_more_repeats,omitzero"`
+	// Repeats counts the dead jobs that RunJobsNow leaves out, since a later job of their id has succeeded.
+	Repeats int `json:"repeats,omitzero"`
 	// MayRunUndos says that the request selects dead workflows with ids, in a queue whose jobs have undos.
 	MayRunUndos bool `json:"may_run_undos,omitzero"`
 	// HeldUndos counts the held undos that RunJobsNow leaves out.
 	HeldUndos int `json:"held_undos,omitzero"`
 	// OpenUndos counts the open undos that CancelJobs leaves out.
 	OpenUndos int `json:"open_undos,omitzero"`
-	// LateUndos is a warning if the undos of a selected dead job could reverse the work of a later job.
-	LateUndos string `json:"late_undos,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -257,6 +253,13 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 			sums.HeldUndos++
 			continue
 		}
+		if c.revives && staysDead(&job, &f) {
+			sums.Repeats++
+			continue
+		}
+		if c.revives && job.HasLaterSuccess {
+			o.Notef("a later job with the id %s has succeeded, so its work is done twice", quoted(Text(job.ID)))
+		}
 		if c.cancels && staysOpen(&job, &f) {
 			sums.OpenUndos++
 			continue
@@ -285,8 +288,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	if passedSteps > 0 {
 		o.Notef("%s had continued after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
 	}
-	if c.revives && byState[stream.JobDead] > 0 && ctx.Err() == nil {
-		sums.Repeats, sums.MayHaveMoreRepeats = countRepeats(ctx, b, req.Group, f, o)
+	if sums.Repeats > 0 {
+		o.Notef("this leaves out %s whose work a later job of the same id has done; cancel such a job, or select it by its offset",
+			count(sums.Repeats, "dead job"))
 	}
 	if sums.HeldUndos > 0 {
 		o.Notef("this leaves out %s; select such a job by its offset or its error", count(sums.HeldUndos, "held undo"))
@@ -294,16 +298,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	if sums.OpenUndos > 0 {
 		o.Notef("this leaves out %s; select such a job by its offset or its kind", count(sums.OpenUndos, "open undo"))
 	}
-	mayHaveUndos := mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
-	sums.MayRunUndos = c.revives && mayHaveUndos
+	sums.MayRunUndos = c.revives && mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
 	if sums.MayRunUndos {
 		o.Notef("a dead job that gives way to a later job of its id is finished instead, and its undos may run")
-	}
-	if mayHaveUndos {
-		sums.LateUndos = lateUndosWarning(ctx, b, req.Group, f)
-	}
-	if sums.LateUndos != "" {
-		o.Notef("%s", sums.LateUndos)
 	}
 	return sums, failed.err()
 }

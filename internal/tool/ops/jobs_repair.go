@@ -132,7 +132,7 @@ func prepareRepair(ctx context.Context, b backendClient, req RepairRequest) (Rep
 		return Repaired{}, nil, refusal("the job's state has changed, and it is %s now", job.Word())
 	}
 	r := &repair{relatives: relatives, req: req, job: job, result: Repaired{Group: req.Group, Job: job.Ref(), Action: req.Action}}
-	if req.Action.revives() && isRepeat(ctx, r.jobs(r.queue), &job.Job, r.info.DedupWindow, r.now()) {
+	if req.Action.revives() && r.isRepeat(ctx) {
 		r.effectf("Another job of its id has succeeded since, so the work is done twice.")
 	}
 	if req.Action.revives() && r.hasDeadTwin(ctx) {

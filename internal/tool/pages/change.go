@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -168,25 +167,16 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.",
 			english.Plural(sums.HeldUndos, "held undo", "held undos"))
 	}
+	if sums.Repeats > 0 {
+		s.Sequel += fmt.Sprintf(" This leaves out %s whose work a later job of the same id has done. Cancel such a job, or run it by itself.",
+			formatCount(sums.Repeats, "dead job"))
+	}
 	if sums.OpenUndos > 0 {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Cancel such a job by itself, or by its kind.",
 			english.Plural(sums.OpenUndos, "open undo", "open undos"))
 	}
 	s.IsDestructive = name == "cancel"
-	s.Warning = strings.TrimSpace(repeatsWarning(sums) + " " + sums.LateUndos)
 	return nil
-}
-
-// repeatsWarning returns the warning about dead jobs whose work a later job has done, or "".
-func repeatsWarning(sums ops.JobsChanged) string {
-	switch {
-	case sums.Repeats > 0:
-		return fmt.Sprintf("Another job has succeeded since for %s of these dead jobs, so that work is done twice. "+
-			"Cancel such a job instead, and drop its undos unless they go by a token.", formatCount(sums.Repeats, "id"))
-	case sums.MayHaveMoreRepeats:
-		return "Not all dead jobs could be checked. If another job of the same id has succeeded since, that work is done twice."
-	}
-	return ""
 }
 
 // countJobs returns how many jobs a change would hit, or an estimate if they are too many or some are damaged.
@@ -201,7 +191,6 @@ func (v *visit) countJobs(
 		return sums, true, err
 	}
 
-	sums.MayHaveMoreRepeats = v.query.Get("change") == "run" && (len(request.States) == 0 || request.States[0] == stream.JobDead)
 	if _, terms := v.jobSelection(); len(terms) > 1 || len(request.States) == 0 {
 		sums.Jobs = int(v.counted())
 		return sums, false, nil
@@ -314,10 +303,8 @@ func (v *visit) runOnVisible(
 			sums.Jobs += changed.Jobs - changed.StillWaiting
 			sums.HeldUndos += changed.HeldUndos
 			sums.OpenUndos += changed.OpenUndos
-			sums.LateUndos = cmp.Or(sums.LateUndos, changed.LateUndos)
 			sums.Repeats += changed.Repeats
 			sums.MayRunUndos = sums.MayRunUndos || changed.MayRunUndos
-			sums.MayHaveMoreRepeats = sums.MayHaveMoreRepeats || changed.MayHaveMoreRepeats
 			return nil
 		})
 	}

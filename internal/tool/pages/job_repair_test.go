@@ -270,18 +270,17 @@ func TestRunNowWarnsOfALaterJobThatHasSucceeded(t *testing.T) {
 		for _, change := range []string{"run", "retry-step", "rewind&name=broken"} {
 			s.sees(first+"&change="+change, "Another job of its id has succeeded since, so the work is done twice.")
 		}
-		s.sees(first+"&change=cancel", "An undo that goes by the id, and not by a token, reverses the work of that job.")
-		s.sees(all, "Another job has succeeded since for 1 id of these dead jobs", "drop its undos unless they go by a token", "its undos may run")
+		s.sees(first+"&change=cancel", "is then held as a dead job")
+		s.sees(all, "Run 1 job now", "This leaves out 2 dead jobs whose work a later job of the same id has done.")
 
 		var notes noteList
 		target := ops.InProgram(s.client, &notes)
 		request := ops.JobRequest{Group: "q", ID: "order"}
 		kit.Check(s.t, ops.RunJobsNow.Run(s.t.Context(), target, request, func(changed ops.JobsChanged) error {
-			kit.Eq(s.t, "jobs and repeats", fmt.Sprint(changed.Jobs, changed.Repeats), "1 1")
+			kit.Eq(s.t, "jobs and repeats", fmt.Sprint(changed.Jobs, changed.Repeats), "0 1")
 			return nil
 		}))
-		kit.Contains(s.t, strings.Join(notes, " "), `another job has succeeded since for 1 id of the dead jobs, such as "order"`,
-			"--skip-undos unless its undos go by a token", "its undos may run")
+		kit.Contains(s.t, strings.Join(notes, " "), "this leaves out 1 dead job whose work a later job")
 	})
 }
 
@@ -341,38 +340,32 @@ func TestJobThatWasDroppedAsADuplicateShowsItsUndos(t *testing.T) {
 }
 
 func TestQuestionsWarnOfLateUndos(t *testing.T) {
-	for holds, fate := range map[bool]string{false: "reverses the work of that job", true: "is held as a dead job"} {
+	for holds, fate := range map[bool]string{false: "is then held as a dead job", true: "is held as a dead job"} {
 		t.Run(fmt.Sprint("holding: ", holds), func(t *testing.T) {
 			eachShop(t, stream.QueueConfig{HoldLateUndos: holds}, func(s *shop) {
 				first := s.start("order", "undo:refund step:broken")
 				all := s.linkTo("?queue=q&state=dead", "Run all now")
-				kit.Eq(s.t, "a warning without a later job", strings.Contains(s.get(all), fate), false)
+				kit.Eq(s.t, "a warning without a later job", strings.Contains(s.get(first+"&change=cancel"), fate), false)
 				s.start("order", "undo:refund step:broken")
-				for _, question := range []string{all, s.linkTo("?queue=q&state=dead", "Cancel all"), first + "&change=cancel"} {
-					s.sees(question, "A later job has had", fate)
-				}
+				s.sees(first+"&change=cancel", "A later job has had", fate)
 
 				s.confirm(all)
 				kit.Advance(time.Second)
 				s.sees(first, "late undo")
-				if holds {
-					s.sees(all, "Run 1 job now", "This leaves out 1 held undo.")
-					release := s.linkTo(first, "refund") + "&change=run"
-					s.sees(release, "It is a held undo.")
-					kit.Contains(s.t, s.confirm(release), "1 job can run now.")
-				}
+				s.sees(all, "Run 1 job now", "This leaves out 1 held undo.")
+				release := s.linkTo(first, "refund") + "&change=run"
+				s.sees(release, "It is a held undo.")
+				kit.Contains(s.t, s.confirm(release), "1 job can run now.")
 			})
 		})
 	}
 }
 
-// A later job may have left the history, so the questions warn of each dead workflow that is older than that.
 func TestQuestionsWarnOfAForgottenJob(t *testing.T) {
 	eachShop(t, stream.QueueConfig{KeepFinished: time.Minute}, func(s *shop) {
 		first := s.start("order", "undo:refund step:broken")
+		s.start("order", "step:ship")
 		kit.Advance(2 * time.Minute)
-		for _, question := range []string{s.linkTo("?queue=q&state=dead", "Cancel all"), first + "&change=cancel"} {
-			s.sees(question, "reverses the work of that job")
-		}
+		s.sees(first+"&change=cancel", "A later job has had its id.")
 	})
 }

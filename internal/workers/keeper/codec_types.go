@@ -68,6 +68,7 @@ func (c *codec) job(j *stream.Job) {
 	c.flag(&j.Suspended)
 	c.flag(&j.HasNotes)
 	c.flag(&j.IsUndo)
+	c.flag(&j.HasLaterSuccess)
 	c.flag(&j.ResultForgotten)
 }
 

@@ -1,0 +1,45 @@
+package unwind
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/identity"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
+)
+
+// goesByToken reports whether the record of an undo has a token and, outside its tokens, contains none of the ids. Such an undo finds only
+// the effect of its own job. Any other may go by an id, and so reverse the work of a later job with that id.
+func goesByToken(undo *jobtable.Undo, ids []string) bool {
+	texts := [][]byte{undo.Key, undo.Value}
+	for _, h := range undo.Headers {
+		if !isBookkeeping(h.Key) {
+			texts = append(texts, h.Value)
+		}
+	}
+	return slices.ContainsFunc(texts, identity.ContainsDigest) && !slices.ContainsFunc(texts, func(text []byte) bool {
+		return slices.ContainsFunc(ids, func(id string) bool { return mentions(text, id) })
+	})
+}
+
+// isBookkeeping reports whether a header is one that no handler finds an effect by. Its value may look like a token, or contain a short id.
+func isBookkeeping(header string) bool {
+	return (strings.HasPrefix(header, "runnel.") && header != kafka.HeaderJobID) || header == "traceparent"
+}
+
+// mentions reports whether a text contains an id outside its tokens, as it is or as JSON spells it.
+func mentions(text []byte, id string) bool {
+	if id == "" {
+		return false
+	}
+	if !identity.ContainsDigest([]byte(id)) { // otherwise what looks like a token may be the id
+		text = identity.WithoutDigests(text)
+	}
+	quoted, _ := json.Marshal(id) // a string always has a JSON form
+	escapedAsHTML := quoted[1 : len(quoted)-1]
+	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(id)
+	return bytes.Contains(text, []byte(id)) || bytes.Contains(text, escapedAsHTML) || bytes.Contains(text, []byte(escaped))
+}
