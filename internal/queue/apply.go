@@ -102,8 +102,10 @@ func (p *partition) afterChange(old, job *jobtable.Job, e *rules.Event) {
 	if old.State == jobtable.Held && job.State == jobtable.Ready {
 		p.parts.holdEnds.Note(p.Partition, p.readyBatch.number, p.readyBatch.due)
 	}
-	// A job whose record has left the log has never been there, as far as its id goes. A replaced one passes its id on.
-	if old.ID != "" && old.IsOpen() && !job.IsOpen() && e.Kind != rules.RecordRemoved && e.Kind != rules.Replaced {
+	// A job whose record has left the log has never been there, as far as its id goes. A replaced one passes its id on. One whose
+	// work is about to be undone blocks no record.
+	hasEnded := old.IsOpen() && !job.IsOpen() && e.Kind != rules.RecordRemoved && e.Kind != rules.Replaced
+	if old.ID != "" && hasEnded && !unwind.WillBeUndone(p.Partition, old, e) {
 		q.ids.End(p.Partition, old, e)
 	}
 }

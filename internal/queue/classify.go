@@ -221,7 +221,7 @@ func (c *classifier) add(rec *records.Record) error {
 	case job.Is(jobtable.Replaces) && invalid == nil:
 		e.IsSuperseded, err = q.ids.Take(p.Partition, &job, rec)
 	case job.ID != "" && !job.Is(jobtable.Replaces):
-		e.IsDuplicate, err = q.ids.IsDuplicate(p.Partition, job.ID, rec, invalid == nil)
+		e.IsDuplicate, err = p.isDuplicate(&job, rec, invalid == nil)
 		if e.IsDuplicate {
 			q.ids.LogIfOtherKind(job.ID, rec)
 		}
@@ -247,6 +247,19 @@ func (c *classifier) add(rec *records.Record) error {
 	c.span = job
 	c.spanIsPlain = isPlain
 	return nil
+}
+
+// isDuplicate is ids.Registry.IsDuplicate, except that a child takes its id from an orphan.
+func (p *partition) isDuplicate(job *jobtable.Job, rec *records.Record, willBeOpen bool) (bool, error) {
+	q := p.queue
+	isDuplicate, err := q.ids.IsDuplicate(p.Partition, job.ID, rec, willBeOpen)
+	if !isDuplicate || !willBeOpen || !job.Is(jobtable.IsChild) || err != nil {
+		return isDuplicate, err
+	}
+	if isReplaced, err := q.unwinder.ReplaceOrphan(p.Partition, job); !isReplaced {
+		return err == nil, err
+	}
+	return q.ids.IsDuplicate(p.Partition, job.ID, rec, willBeOpen)
 }
 
 func (c *classifier) storeWithDeadline(job jobtable.Job, e *rules.Event, deadline int64) error {

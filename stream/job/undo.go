@@ -12,36 +12,19 @@ import (
 )
 
 // Undo durably registers the jobs that reverse the next step. If the handler's job is cancelled or replaced, the queue enqueues the
-// records of all its calls of Undo exactly once: the records of the last call first, and each only after the one before has succeeded.
-// The undos begin when the handler and the cancelled children have ended, and the handler needs no code to run them.
+// records of all its calls of Undo exactly once: those of the last call first, and each after the one before has succeeded. They begin
+// when the handler and the cancelled children have ended. The next job of the id, and a parent, wait for the last.
 //
-// Call Undo before the step, since a crash may come between the step's effect and its note. The undos therefore also run if the step has
-// failed or never run. Give them the step's Token, by which they find the effect if there is one, and note that the step sees a cancel
-// only after QueueConfig.DrainTimeout. A timeout or a crash can still cut the step short, which is logged. So the service that the step calls must also refuse a later request
-// with a token that it has undone.
+// Call Undo before the step, since a crash may come between the step's effect and its note. So the undos also run if the step has failed
+// or never run. Put the step's Token into their records, by which they find the effect if there is one. The step sees a cancel only after
+// QueueConfig.DrainTimeout; see Retry.RunToEnd. A timeout or a crash can still cut it short, so the service that it calls must refuse a
+// token that it has undone.
 //
-//   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed after QueueConfig.KeepDead.
-//   - A child that succeeds hands its undos to its parent. If the parent has been cancelled or replaced meanwhile, they run at once. The
-//     next job of the parent's id may be running or done by then, so the undos of a child need a Token.
-//   - In one rare case such a child's undos are dropped, which is logged. A queue records cancelled parents only once one of its jobs
-//     has called Undo, and looks for earlier ones in its history. That fails if the parent has left the history, or is a child itself
-//     and had over 1000 descendants.
-//   - If stream.Jobs.RunNow selects several dead jobs of one id, it revives the last and replaces the others, whose undos run first.
-//     They are late, since they run after the steps that the revived job has saved.
-//   - If a later job of the id is open or may have succeeded, an undo of an earlier, dead job could reverse the later job's work. Then
-//     only the undos that have a token run. An undo has a token if its record contains one, or if the handler's own goroutine has called
-//     Token since its previous Undo. So never register an undo that finds its effect by the job's id right after a call of Token.
-//     Children of the dead job that succeed later also run only their undos with a token.
-//   - An undo is late if the id of its job, or of a job above it, has a later job that has not waited for the undo. That is logged, and
-//     the timeline says so. Unless each undo finds its effect by the token, set stream.QueueConfig.HoldLateUndos.
-//   - A dropped undo is logged, unless its workflow or its round has succeeded. The logger gets ten such lines a minute, each with ten
-//     names, and a count of the rest. A job's timeline lists its last 200 dropped undos, for QueueConfig.KeepFinished and while the disk
-//     has room. Undos that are lost with their topic or queue, or through SetOffsets, get one line for each partition, and are in no
-//     timeline.
-//   - A dead undo blocks the remaining undos until it is run again, cancelled, or removed after KeepDead. An undo that its topic refuses,
-//     such as for its size, blocks them until the topic's settings are changed. Both cases are logged.
-//   - The next job of the id starts, and a parent learns of the end, only after the job's last undo. Neither waits for the children that
-//     keep running.
+//   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed. A child that succeeds hands its undos to
+//     its parent, or runs them if the parent has been cancelled meanwhile.
+//   - An undo is late if a later job of its workflow's id has not waited for it. It then runs only if its record has a token and, outside
+//     that, does not contain the id. Any other is held for an operator; see stream.QueueConfig.HoldLateUndos.
+//   - A dead undo, or one that its topic refuses, is logged and blocks the remaining undos. Run it again or cancel it.
 //
 // The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only the records of the first
 // attempt count. Return the error of Undo.

@@ -160,13 +160,13 @@ func TestWhichUndosAreLate(t *testing.T) {
 		"cancelled beside an open job":     {id: "a", args: "undo, die", then: cancelAfter("rest"), isLate: true},
 		"cancelled beside a dead job":      {id: "a", args: "undo, die", then: cancelAfter("die"), isLate: true},
 		"cancelled after a success":        {id: "a", args: "undo, die", then: cancelAfter("new"), isLate: true, noHistory: true},
-		"parent replaced":                  {id: "order", then: replace, isLate: true},
+		"parent replaced":                  {id: "order", then: replace},
 		"parent forgotten":                 {id: "order", then: cancelBefore("new"), isLate: true, noHistory: true},
 		"parent cancelled":                 {id: "order", then: func(r *rig, _ stream.Job) { cancel(r, "order") }},
 		"parent cancelled, next succeeded": {id: "order", then: cancelBefore("new"), isLate: true},
 		"parent cancelled, next open":      {id: "order", then: cancelBefore("rest"), isLate: true},
-		"grandparent replaced":             {id: "top", then: replace, isLate: true},
-		"middle replaced":                  {id: "top", then: func(r *rig, _ stream.Job) { r.replace("group") }, isLate: true},
+		"grandparent replaced":             {id: "top", then: replace},
+		"middle replaced":                  {id: "top", then: func(r *rig, _ stream.Job) { r.replace("group") }},
 		"tree cancelled before the next": {id: "top", then: func(r *rig, _ stream.Job) {
 			r.cancelTree("top", 3)
 			kit.Must(flow.Enqueue(r.Context(), r.q, "rest", stream.JobID("top")))(r)

@@ -76,37 +76,30 @@ func (r *rig) booking(children map[string][]string) func(ctxType, *textJob) erro
 }
 
 func TestChildrenThatOutliveTheirParentAreUndone(t *testing.T) {
-	for name, stop := range map[string]func(r *rig){
-		"cancelled": func(r *rig) { r.cancel(stream.JobFilter{ID: "order"}, 1) },
-		"replaced":  func(r *rig) { r.replace("order") },
-	} {
-		t.Run(name, func(t *testing.T) {
-			// Without a history, nothing but the children remembers how the parent has ended. They do so once the queue has had an undo.
-			config := job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{KeepFinished: -1}}
-			withRig(t, config, func(r *rig) {
-				handler := r.booking(map[string][]string{"order": {"a", "group", "weak"}, "group": {"b", "c"}})
-				r.enqueue("first")
-				r.enqueue("order", stream.NotBefore(time.Now().Add(time.Minute)))
-				r.run(handler)
-				kit.Advance(time.Minute + time.Second)
-				stop(r)
-				kit.Advance(time.Second)
-				r.powerCut()
-				r.handleRefunds()
-				r.run(handler)
-				kit.Advance(3 * time.Minute)
-				r.wantUndone("a", "b", "c")
-				r.retryAll(1)
-				r.wantUndone("a", "b", "c", "weak")
-				r.wantLog(0, "do not run")
-			})
-		})
-	}
+	// Without a history, nothing but the children remembers how the parent has ended.
+	config := job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{KeepFinished: -1}}
+	withRig(t, config, func(r *rig) {
+		handler := r.booking(map[string][]string{"order": {"a", "group", "weak"}, "group": {"b", "c"}})
+		r.enqueue("first")
+		r.enqueue("order", stream.NotBefore(time.Now().Add(time.Minute)))
+		r.run(handler)
+		kit.Advance(time.Minute + time.Second)
+		r.cancel(stream.JobFilter{ID: "order"}, 1)
+		kit.Advance(time.Second)
+		r.powerCut()
+		r.handleRefunds()
+		r.run(handler)
+		kit.Advance(3 * time.Minute)
+		r.wantUndone("a", "b", "c")
+		r.retryAll(1)
+		r.wantUndone("a", "b", "c", "weak")
+		r.wantLog(0, "do not run")
+	})
 }
 
-// The queue's first undo comes after the parent's end, so the parent has left its child no verdict.
+// The queue's first undo comes after the parent's end.
 func TestFirstUndoOfAQueueComesFromAnOrphan(t *testing.T) {
-	for _, parent := range []string{"cancelled", "replaced", "in work"} {
+	for _, parent := range []string{"cancelled", "in work"} {
 		t.Run(parent, func(t *testing.T) {
 			withRig(t, job.Config{Workers: 4}, func(r *rig) {
 				r.handleRefunds()
@@ -118,11 +111,7 @@ func TestFirstUndoOfAQueueComesFromAnOrphan(t *testing.T) {
 					return r.booking(map[string][]string{"order": {"a"}})(ctx, j)
 				})
 				kit.Advance(time.Second)
-				if parent == "replaced" {
-					r.replace("order")
-				} else {
-					r.cancel(stream.JobFilter{ID: "order"}, 1)
-				}
+				r.cancel(stream.JobFilter{ID: "order"}, 1)
 				kit.Advance(2 * time.Minute)
 				r.wantUndone("a")
 			})
@@ -132,22 +121,15 @@ func TestFirstUndoOfAQueueComesFromAnOrphan(t *testing.T) {
 
 // The children pass to the grandparent, so the history cannot say how their parent has ended.
 func TestFirstUndoOfAQueueComesFromTheOrphanOfAChild(t *testing.T) {
-	for name, stop := range map[string]func(r *rig){
-		"cancelled": func(r *rig) { r.cancel(stream.JobFilter{ID: "group"}, 1) },
-		"replaced":  func(r *rig) { r.replace("group") },
-	} {
-		t.Run(name, func(t *testing.T) {
-			withRig(t, job.Config{Workers: 4}, func(r *rig) {
-				r.handleRefunds()
-				r.enqueue("order")
-				r.run(r.booking(map[string][]string{"order": {"group"}, "group": {"a"}}))
-				kit.Advance(time.Second)
-				stop(r)
-				kit.Advance(time.Minute)
-				r.wantUndone("a")
-			})
-		})
-	}
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("order")
+		r.run(r.booking(map[string][]string{"order": {"group"}, "group": {"a"}}))
+		kit.Advance(time.Second)
+		r.cancel(stream.JobFilter{ID: "group"}, 1)
+		kit.Advance(time.Minute)
+		r.wantUndone("a")
+	})
 }
 
 // replace gives an id a job with the arguments "new".
@@ -224,9 +206,8 @@ func TestChildOfADeadParentThatIsReplacedIsUndone(t *testing.T) {
 		kit.Advance(4 * time.Minute)
 		r.wantJob("order", stream.JobDead, 1, "broken")
 		r.replace("order")
-		r.wantUndone()
-		r.runNow(stream.JobFilter{ID: "weak"}, 1)
 		r.wantUndone("weak")
+		kit.Eq(r, "the child", r.get("weak").Outcome, stream.JobCancelled)
 	})
 }
 
@@ -321,16 +302,6 @@ func TestLaterRoundsOfAnOrphanAreNotUndone(t *testing.T) {
 		kit.Advance(3 * time.Minute)
 		r.wantUndone("m")
 		r.wantLog(0, "do not run")
-	})
-}
-
-func TestChildThatAnOrphanBlocksIsLogged(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
-		r.enqueue("order")
-		r.run(r.booking(map[string][]string{"order": {"a"}}))
-		kit.Advance(time.Second)
-		r.enqueue("order", stream.Replace(0))
-		r.wantLog(1, "child is dropped as a duplicate", "CancelTree", "id=a")
 	})
 }
 

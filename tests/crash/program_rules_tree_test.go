@@ -10,6 +10,8 @@ import (
 // abortDelay is how long the queue may take to learn of an Abort, and to store that.
 const abortDelay = flowTick
 
+// isForTree reports whether an order cancels the descendants for certain. A replacement does not if it lets the job succeed, or finds it
+// dead.
 func (o *flowOrder) isForTree() bool { return o.verb != orderCancel && o.verb != orderReplace }
 
 // ownStops returns what may have cancelled or replaced a job itself, or an earlier round of it. An Abort and a deadline count as orders.
@@ -33,7 +35,30 @@ func (h *flowHistory) ownStops(j *flowJob) []*flowOrder {
 			stops = append(stops, stop)
 		}
 	}
+	return append(stops, h.takeovers(j)...)
+}
+
+// takeovers returns a replacement for each child that may have taken its id from a job, since that was an orphan.
+func (h *flowHistory) takeovers(j *flowJob) (stops []*flowOrder) {
+	if j.parent == nil || j.id == "" {
+		return nil
+	}
+	for _, other := range h.line(j) {
+		if other.isChild() && other != j.firstRound && h.mayBeOrphan(j) {
+			stops = append(stops, &flowOrder{verb: orderReplace, job: j, from: h.events[other].firstAt(jobSent), to: notYet})
+		}
+	}
 	return stops
+}
+
+func (h *flowHistory) mayBeOrphan(j *flowJob) bool {
+	for above := j.parent; above != nil; above = above.parent {
+		if len(h.ordersFor(above, 0, orderCancel, orderCancelTree, orderReplace)) > 0 || !above.deadline.IsZero() ||
+			h.events[above].has(jobAborts) || h.events[above].has(jobDies) {
+			return true
+		}
+	}
+	return false
 }
 
 // stopsOf adds those for the trees of the job's ancestors.
@@ -41,7 +66,7 @@ func (h *flowHistory) stopsOf(j *flowJob) []*flowOrder {
 	stops := h.ownStops(j)
 	for above := j.parent; above != nil; above = above.parent {
 		for _, stop := range h.ownStops(above) {
-			if stop.isForTree() && stop.from <= h.events[above].firstAt(finishReturns) {
+			if stop.verb != orderCancel && stop.from <= h.events[above].firstAt(finishReturns) {
 				stops = append(stops, stop)
 			}
 		}

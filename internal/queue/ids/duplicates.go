@@ -186,6 +186,7 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 		owner.Attempts = job.Attempts
 		r.arrivals.lastAccept = max(r.arrivals.lastAccept, ended)
 		p.NeedsMaintenance() // for its timer
+		noteIfUndoable(p, job, ended)
 	case len(r.arrivals.marked) > 0:
 		owner.List = jobtable.FreedIDs
 		ledger.Enlist(&r.arrivals.waiting, p, &r.of(p).awaitsArrivals)
@@ -193,6 +194,29 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 		return
 	}
 	p.Table.Remember(job.ID, owner)
+}
+
+// noteIfUndoable gives a child that has succeeded with undos a note of its id. The note goes wherever the undos go.
+func noteIfUndoable(p *ledger.Partition, job *jobtable.Job, accepted int64) {
+	if !job.Is(jobtable.IsChild) || !job.Is(jobtable.HasNotes) || !p.Queue.MayHaveUndos() {
+		return
+	}
+	if totals, _ := p.Table.NoteTotals(job.Offset); totals.Undos > 0 { // after an error, the id stays for DedupWindow
+		p.Table.SetNote(job.Offset, jobtable.NewAcceptedIDNote(job.ID, accepted))
+	}
+}
+
+// ForgetAccepted frees the id of a jobtable.AcceptedIDNote, unless another job has had it since.
+func (r *Registry) ForgetAccepted(n jobtable.Note) error {
+	for owner, err := range r.ownersOf(n.Name) {
+		if err != nil {
+			return err
+		}
+		if owner.List == jobtable.AcceptedIDs && bytes.Equal(n.Value, jobtable.NewAcceptedIDNote(n.Name, owner.Time).Value) {
+			return forget(owner.partition, n.Name, owner.Owner)
+		}
+	}
+	return nil
 }
 
 // ForgetExpired removes one id that can block no record any more.

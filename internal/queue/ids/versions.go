@@ -86,8 +86,8 @@ func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
 	return err
 }
 
-// giveWay marks a dead job as superseded. If the job has undos, giveWay finishes it as replaced instead, since the undos have to run
-// before the replacement, or never.
+// giveWay marks a dead job as superseded. If the job has undos or descendants, giveWay finishes it as replaced instead, since its tree
+// has to be cancelled and undone before the replacement, or never.
 func (v *version) giveWay() error {
 	if !v.job.Is(jobtable.HasNotes) {
 		return v.supersede()
@@ -96,7 +96,7 @@ func (v *version) giveWay() error {
 	switch {
 	case err != nil:
 		return err
-	case totals.Undos == 0:
+	case !totals.HasUndosOrDescendants():
 		return v.supersede()
 	}
 	_, err = v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Replaced})

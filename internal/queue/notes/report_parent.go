@@ -166,7 +166,7 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 	}
 
 	// The undos come last, since the job may get further ones for as long as it has descendants.
-	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.IndirectNote, jobtable.UndoNote}
+	kinds := []jobtable.NoteKind{jobtable.ChildNote, jobtable.IndirectNote, jobtable.AcceptedIDNote, jobtable.UndoNote}
 	for _, kind := range kinds[max(slices.Index(kinds, d.nextToPass.Kind), 0):] {
 		if kind != d.nextToPass.Kind {
 			d.nextToPass = jobtable.Note{Kind: kind}
@@ -185,9 +185,12 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 		}
 		for _, n := range notes {
 			p.Queue.Spend(ledger.JobCost)
-			if kind == jobtable.UndoNote {
+			switch kind {
+			case jobtable.UndoNote:
 				err = handOverUndo(p, d, n, to, &totals)
-			} else {
+			case jobtable.AcceptedIDNote:
+				to.partition.Table.SetNote(to.job.Offset, n)
+			default:
 				err = handOverDescendant(p, d, n, to, &totals)
 			}
 			if err != nil {
@@ -202,7 +205,7 @@ func passToParent(p *ledger.Partition, d *departure, to *parent) (isDone bool, _
 
 // notesToPass returns the next notes that passToParent has to hand over, beginning at d.nextToPass.
 func notesToPass(p *ledger.Partition, d *departure, to *parent) ([]jobtable.Note, error) {
-	if d.nextToPass.Kind == jobtable.UndoNote {
+	if d.nextToPass.Kind == jobtable.UndoNote || d.nextToPass.Kind == jobtable.AcceptedIDNote {
 		if sabotage.On(sabotage.UndoNotHandedOver) {
 			return nil, nil
 		}

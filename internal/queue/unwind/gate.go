@@ -111,8 +111,15 @@ func holdsID(e *jobtable.Ending) bool { return e.IsTree || !e.SkipsUndo }
 
 // delaysNextJob is holdsID without the endings for which waiting would gain nothing. After an error, the next job waits.
 func delaysNextJob(p *ledger.Partition, e *jobtable.Ending) bool {
-	if !holdsID(e) || e.IsTree {
-		return e.IsTree
+	switch {
+	case !holdsID(e):
+		return false
+	case e.IsTree && !p.Queue.MayHaveUndos(): // a replaced handler may run on for long, and has nothing to undo
+		job, _, _ := jobAt(p, e.Offset)
+		totals, err := p.Table.NoteTotals(e.Offset)
+		return !job.Is(jobtable.Replaced) || totals.OpenChildren > 0 || err != nil
+	case e.IsTree:
+		return true
 	}
 	if v, _, _ := p.Table.Verdict(e.Offset); v.Outcome == jobtable.WasDuplicate { // the other job has been open all along
 		return false

@@ -117,6 +117,9 @@ func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
 			}
 		}
 		if i == 0 || e.IsTree { // any further job of this id waits for the undo
+			if isReplaced, err := isBeingReplaced(at, &e); isReplaced || err != nil { // that job does the work again, whatever is above
+				return "", false, err
+			}
 			continue
 		}
 		if id, isLate, err := judgeParent(at, ancestors[i-1]); isLate || err != nil {
@@ -124,6 +127,12 @@ func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
 		}
 	}
 	return "", false, nil
+}
+
+// isBeingReplaced reports whether an ending is that of a replaced job.
+func isBeingReplaced(at ledger.Key, e *jobtable.Ending) (bool, error) {
+	job, _, err := jobAt(at.Partition, at.Offset)
+	return e.Outcome == jobtable.WasReplaced || job.Is(jobtable.Replaced), err
 }
 
 // judgeParent is findLaterJob for a parent whose next job would not wait for the child.

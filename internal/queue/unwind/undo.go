@@ -30,6 +30,11 @@ func (u *Unwinder) runUndo(p *ledger.Partition, e *jobtable.Ending) (progress, e
 	switch err := cmp.Or(verdictErr, err); {
 	case err != nil:
 		return waits, err
+	case !ok && v.Runs != jobtable.NoUndos:
+		if worked, err := u.freeUndoneIDs(p, e); worked || err != nil {
+			return goesOn, err
+		}
+		fallthrough
 	case !ok || isSpared(v):
 		return waits, u.complete(p, e, v.Outcome)
 	case v.Runs == jobtable.NoUndos:

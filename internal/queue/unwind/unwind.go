@@ -7,8 +7,8 @@
 //     An undo that could reverse the work of a later job is held (late.go).
 //  4. Its report is passed on, so its parent learns of the end only now, and the next job of its id may start (gate.go).
 //
-// A job without descendants and undos has no ending. In a queue that has never had an undo, only a tree and an order to skip undos
-// need one; see also needsEarlyVerdict. Deadlines are here too, since they cancel a tree (deadline.go).
+// A job without descendants and undos has no ending. Deadlines are here too, since they cancel a tree (deadline.go). So are the ids of
+// descendants that are undone, which the children of the next parent need (orphan.go).
 //
 // The package owns the endings, verdicts, deadlines and undo jobs in the tables, and cancels jobs. Everything in it needs the queue's
 // lock, unless it says otherwise.
@@ -77,8 +77,7 @@ func (u *Unwinder) Init(q *ledger.Queue, parts Parts, of func(*ledger.Partition)
 // job. The change cannot fail any more, so if a read fails, the job gets an ending to be safe.
 func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *rules.Event) {
 	if e.Kind == rules.Classified && e.IsDuplicate && job.Is(jobtable.IsChild) {
-		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id; "+
-			"the children of a cancelled or replaced parent keep running, unless CancelTree has cancelled it", "queue", u.queue.Name, "id", job.ID)
+		u.queue.Drops.Warn("child is dropped as a duplicate, since another job has its id", "queue", u.queue.Name, "id", job.ID)
 	}
 	if !old.Is(jobtable.HasNotes) {
 		return
@@ -87,8 +86,8 @@ func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *r
 		noteLaterJob(p, old, e)
 	}
 	if v, ok := verdictAfter(old, job, e); ok {
-		_, hasEnding, _ := p.Table.Ending(job.Offset)
-		if _, isNeeded := neededOrder(p, job.Offset, rules.Order{}); !hasEnding && (isNeeded || needsEarlyVerdict(p, job)) {
+		totals, err := p.Table.NoteTotals(job.Offset)
+		if _, hasEnding, _ := p.Table.Ending(job.Offset); !hasEnding && (totals.HasUndosOrDescendants() || err != nil) {
 			u.enforce(p, job.Offset, v, jobtable.End{})
 		}
 		return
@@ -97,17 +96,22 @@ func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *r
 	switch {
 	case e.Kind == rules.Aborted && !old.Is(jobtable.Cancelled):
 		order.IsTree = true
-	case e.Kind == rules.Cancelled || (e.Kind == rules.Replaced && !e.IsNextRound):
-	case old.MayStillSucceed() && job.State == jobtable.Finished && !e.IsCommitted: // it may have got undos since it was replaced
-		if _, hasEnding, _ := p.Table.Ending(job.Offset); hasEnding {
+	case e.Kind == rules.Cancelled:
+	case e.Kind == rules.Replaced && !e.IsNextRound:
+		order.IsTree = order.IsTree || (!job.MayStillSucceed() && hasDescendants(p, job.Offset))
+	case old.Is(jobtable.Replaced) && job.State == jobtable.Finished && !e.IsCommitted:
+		// Since it was replaced, it may have got undos or children, or lost its chance to succeed.
+		if ending, _, _ := p.Table.Ending(job.Offset); ending.SkipsUndo {
 			return
 		}
+		order.IsTree = hasDescendants(p, job.Offset)
 	default:
 		return
 	}
 	if order, isNeeded := neededOrder(p, job.Offset, order); isNeeded {
 		u.order(p, job, order, "")
-	} else if needsEarlyVerdict(p, job) && !job.MayStillSucceed() {
+	} else if hasDescendants(p, job.Offset) && !job.MayStillSucceed() {
+		// The queue has had no undo yet. The descendants get a verdict all the same, in case one of them notes the first.
 		v := runAll
 		v.Outcome = cmp.Or(rules.OutcomeOf(old, job, e), rules.EndInWork(job).Outcome)
 		v.ID = job.ID
@@ -117,19 +121,10 @@ func (u *Unwinder) AfterChange(p *ledger.Partition, old, job *jobtable.Job, e *r
 	}
 }
 
-// maxEarlyVerdicts bounds the descendants that get a verdict from one job in a queue without undos. Such verdicts are only a precaution,
-// in case a descendant notes the queue's first undo.
-const maxEarlyVerdicts = 1000
-
-// needsEarlyVerdict reports whether a job has to give its descendants a verdict even in a queue without undos. That is so for a child: its
-// descendants pass to its parent, so they cannot later look up in the history how the child ended.
-func needsEarlyVerdict(p *ledger.Partition, job *jobtable.Job) bool {
-	if !job.Is(jobtable.IsChild) {
-		return false
-	}
-	totals, _ := p.Table.NoteTotals(job.Offset) // neededOrder has read them
-	descendants := totals.Children + totals.Indirect
-	return 0 < descendants && descendants <= maxEarlyVerdicts
+// hasDescendants reports whether the job at an offset has ever had a descendant. It also returns true if that cannot be read.
+func hasDescendants(p *ledger.Partition, offset int64) bool {
+	totals, err := p.Table.NoteTotals(offset)
+	return totals.Children+totals.Indirect > 0 || err != nil
 }
 
 // neededOrder reports whether the job at an offset needs an ending for an order, and returns the part of the order that the ending has to
@@ -143,9 +138,7 @@ func neededOrder(p *ledger.Partition, offset int64, order rules.Order) (_ rules.
 		order.IsTree = order.IsTree && !order.SkipsUndo // an ending that only drops undos must not hold the id
 		return order, totals.Undos > 0
 	}
-	// A descendant may yet note the queue's first undo. The history then shows that its parent was cancelled, but not that the undos were
-	// to be skipped.
-	return order, order.IsTree || order.SkipsUndo || totals.Undos > 0 || p.Queue.MayHaveUndos()
+	return order, order.IsTree || order.SkipsUndo || p.Queue.MayHaveUndos()
 }
 
 // order gives a job an ending, or widens the one that it has. It reports whether that has changed anything.

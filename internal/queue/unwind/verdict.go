@@ -136,8 +136,8 @@ func (u *Unwinder) JudgeOrphan(o notes.Orphan) (isJudged bool, _ error) {
 	return true, nil
 }
 
-// verdictOfParent reconstructs the verdict for an orphan whose parent left none. A parent leaves none if it succeeded, if the queue had
-// no undos when it ended, or if its end is stored in the form without verdicts. If ok is false, the orphan needs no verdict.
+// verdictOfParent reconstructs the verdict for an orphan whose parent left none. A parent leaves none if it succeeded, or if its end is
+// stored in a form without verdicts. If ok is false, the orphan needs no verdict.
 func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool, _ error) {
 	above := u.queue.PartitionAt(&o.Link.Parent)
 	if above == nil {

@@ -42,6 +42,8 @@ const (
 	fatalMessageNote NoteKind = 22
 	// laterSuccessNote holds the value of SetHasLaterSuccess.
 	laterSuccessNote NoteKind = 23
+	// AcceptedIDNote names the id of a job that has succeeded, and whose undos the job of the note has; see NewAcceptedIDNote.
+	AcceptedIDNote NoteKind = 24
 
 	// These kinds are stored under the offset tableNotes, as are successorNote and overdueNote.
 	endingList      NoteKind = 16
@@ -60,6 +62,11 @@ type Note struct {
 	Kind  NoteKind
 	Name  string
 	Value []byte
+}
+
+// NewAcceptedIDNote returns the note for an id whose job was accepted at a time of the wall clock, in ms.
+func NewAcceptedIDNote(id string, accepted int64) Note {
+	return Note{Kind: AcceptedIDNote, Name: id, Value: appendVarints(nil, accepted)}
 }
 
 func offsetKey(kind byte, offset int64) string {

@@ -1,0 +1,155 @@
+package job_test
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/job"
+)
+
+// This file has the workflows that are enqueued again, and whose children have ids. (G28)
+
+// trip books a flight at once, and a hotel after 20 s. Each is below a leg of its own, and all have ids.
+func (r *rig) trip(ctx ctxType, j *textJob) error {
+	var children []stream.Record
+	switch item, isLeg := strings.CutPrefix(j.ID, "leg-"); {
+	case j.ID == "trip":
+		children = append(children, r.child("leg-flight"), r.child("leg-hotel"))
+	case isLeg:
+		children = append(children, r.child(item))
+	default:
+		err := cmp.Or(r.undo(ctx, "release", j.ID), errOf(r.step(ctx, j.ID)))
+		if err != nil || j.ID == "flight" {
+			return err
+		}
+		return job.Sleep(ctx, "confirm", 20*time.Second)
+	}
+	outcomes, err := job.All[struct{}](ctx, "all", children...)
+	for _, outcome := range outcomes {
+		if outcome.Err != nil {
+			return stream.Reject(outcome.Err)
+		}
+	}
+	return cmp.Or(err, j.Finish(ctx, "booked"))
+}
+
+func TestTripThatIsEnqueuedAgainIsBookedOnce(t *testing.T) {
+	cancel := func(r *rig) { r.cancel(stream.JobFilter{ID: "trip"}, 1) }
+	for name, again := range map[string]func(r *rig){
+		"replaced": func(r *rig) { r.replace("trip") },
+		"cancelled": func(r *rig) {
+			cancel(r)
+			r.enqueue("trip")
+		},
+		"cancelled, and the children have succeeded": func(r *rig) {
+			cancel(r)
+			kit.Advance(30 * time.Second)
+			r.enqueue("trip")
+		},
+		"cancelled before a power cut": func(r *rig) {
+			cancel(r)
+			kit.Advance(5 * time.Second)
+			r.powerCut()
+			r.handleRefunds()
+			r.run(r.trip)
+			r.enqueue("trip")
+		},
+	} {
+		for setting, config := range map[string]stream.QueueConfig{"defaults": {}, "window": {DedupWindow: time.Hour, KeepFinished: -1}} {
+			t.Run(name+", "+setting, func(t *testing.T) {
+				withRig(t, job.Config{Queue: config}, func(r *rig) {
+					r.handleRefunds()
+					r.enqueue("trip")
+					r.run(r.trip)
+					kit.Advance(time.Second)
+					again(r)
+					r.wantResult("trip", "booked")
+					kit.Advance(time.Minute)
+					for _, item := range []string{"flight", "hotel"} {
+						r.wantEventsOf(item, fmt.Sprintf("%s <%[1]s %[1]s> %[1]s", item))
+					}
+					r.wantLog(0, "duplicate")
+				})
+			})
+		}
+	}
+}
+
+// wantEventsOf checks the events that contain a text.
+func (r *rig) wantEventsOf(text, want string) {
+	r.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	events := slices.DeleteFunc(slices.Clone(r.events), func(event string) bool { return !strings.Contains(event, text) })
+	kit.Eq(r, "events", strings.Join(events, " "), want)
+}
+
+// The parent is woken while its child sleeps, and is replaced in that attempt. The queue has no undos.
+func TestReplacedHandlerFinishesAndItsChildDoesNot(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.enqueue("order")
+		r.run(func(ctx ctxType, j *textJob) error {
+			switch {
+			case j.Args == "child":
+				return cmp.Or(job.Sleep(ctx, "rest", 20*time.Second), errOf(r.step(ctx, "child")))
+			case j.Args == "new":
+				return errOf(r.step(ctx, "new"))
+			case r.count("woken") > 0:
+				kit.Pause(ctx, 10*time.Second)
+				r.record(fmt.Sprint("old:", ctx.Err()))
+				return nil
+			}
+			return errOf(job.All[struct{}](ctx, "all", r.child("child")))
+		})
+		kit.Advance(time.Second)
+		r.record("woken")
+		kit.Check(r, job.Signal(r.Context(), r.q, "order", "wake", true))
+		kit.Advance(time.Second)
+		r.replace("order")
+		kit.Eq(r, "the child", r.get("child").Outcome, stream.JobCancelled)
+		kit.Advance(time.Minute)
+		r.wantEvents("woken old:<nil> new")
+	})
+}
+
+func TestChildReplacesOnlyAnOrphan(t *testing.T) {
+	for _, isCancelled := range []bool{false, true} {
+		t.Run(fmt.Sprint("the first parent is cancelled: ", isCancelled), func(t *testing.T) {
+			withRig(t, job.Config{Queue: stream.QueueConfig{KeepFinished: -1}}, func(r *rig) {
+				r.enqueue("first")
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.ID == "child" {
+						return cmp.Or(job.Sleep(ctx, "rest", 20*time.Second), errOf(r.step(ctx, j.Args)))
+					}
+					return errOf(job.All[struct{}](ctx, "all", r.startOf("child", j.ID)))
+				})
+				kit.Advance(time.Second)
+				want := "first"
+				if isCancelled {
+					r.cancel(stream.JobFilter{ID: "first"}, 1)
+					kit.Advance(time.Second)
+					want = "second"
+				}
+				kit.Eq(r, "a job that is no child is a duplicate", r.enqueue("child").Duplicate, true)
+				r.enqueue("second")
+				kit.Advance(time.Minute)
+				r.wantEvents(want)
+			})
+		})
+	}
+}
+
+func TestChildThatIsNotUndoneKeepsItsID(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{DedupWindow: time.Hour}}, func(r *rig) {
+		r.enqueue("trip")
+		r.run(r.trip)
+		r.wantResult("trip", "booked")
+		kit.Eq(r, "duplicate", r.enqueue("hotel").Duplicate, true)
+	})
+}
