@@ -53,7 +53,7 @@ func TestMessageThatHasKilledAJobStaysWithIt(t *testing.T) {
 		r.wantLog(0, "without reading")
 
 		r.deploy()
-		r.retryAll(1)
+		r.runNow(filterOf(dead), 1)
 		r.post("chat", "", "b")
 		r.run(func(ctx ctxType, j *textJob) error {
 			number, numberErr := job.Receive[int](ctx, "number", "box", 0)

@@ -61,7 +61,7 @@ func TestTripThatIsEnqueuedAgainIsBookedOnce(t *testing.T) {
 			r.enqueue("trip")
 		},
 	} {
-		for setting, config := range map[string]stream.QueueConfig{"defaults": {}, "window": {DedupWindow: time.Hour, KeepFinished: -1}} {
+		for setting, config := range map[string]stream.QueueConfig{"defaults": {}, "window": {DedupWindow: time.Hour}} {
 			t.Run(name+", "+setting, func(t *testing.T) {
 				withRig(t, job.Config{Queue: config}, func(r *rig) {
 					r.handleRefunds()
@@ -114,7 +114,8 @@ func TestReplacedHandlerFinishesAndItsChildDoesNot(t *testing.T) {
 		r.replace("order")
 		kit.Eq(r, "the child", r.get("child").Outcome, stream.JobCancelled)
 		kit.Advance(time.Minute)
-		r.wantEvents("woken old:<nil> new")
+		r.wantEventsOf("old", "old:<nil>")
+		kit.Eq(r, "steps of the child and the new job", []int{r.count("child"), r.count("new")}, []int{0, 1})
 	})
 }
 

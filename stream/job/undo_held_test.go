@@ -166,7 +166,11 @@ func TestWhichUndosAreLate(t *testing.T) {
 		"parent cancelled, next succeeded": {id: "order", then: cancelBefore("new"), isLate: true},
 		"parent cancelled, next open":      {id: "order", then: cancelBefore("rest"), isLate: true},
 		"grandparent replaced":             {id: "top", then: replace},
-		"middle replaced":                  {id: "top", then: func(r *rig, _ stream.Job) { r.replace("group") }},
+		"middle cancelled":                 {id: "top", then: func(r *rig, _ stream.Job) { cancel(r, "group") }},
+		"middle cancelled, next succeeded": {id: "top", isLate: true, then: func(r *rig, _ stream.Job) {
+			cancelBefore("new")(r, r.get("group"))
+		}},
+		"middle replaced": {id: "top", then: func(r *rig, _ stream.Job) { r.replace("group") }},
 		"tree cancelled before the next": {id: "top", then: func(r *rig, _ stream.Job) {
 			r.cancelTree("top", 3)
 			kit.Must(flow.Enqueue(r.Context(), r.q, "rest", stream.JobID("top")))(r)

@@ -90,8 +90,12 @@ func TestChildrenThatOutliveTheirParentAreUndone(t *testing.T) {
 		r.handleRefunds()
 		r.run(handler)
 		kit.Advance(3 * time.Minute)
+		r.wantUndone() // nor does anything say that the id has had no later job
+		r.runNow(heldUndos, 3)
 		r.wantUndone("a", "b", "c")
 		r.retryAll(1)
+		kit.Advance(time.Second)
+		r.runNow(heldUndos, 1)
 		r.wantUndone("a", "b", "c", "weak")
 		r.wantLog(0, "do not run")
 	})

@@ -85,7 +85,7 @@ func idsOf(jobs []ledger.Key) (known []string, _ error) {
 		if err := cmp.Or(endingErr, err); err != nil {
 			return nil, err
 		}
-		known = append(known, e.ID, v.ID, v.From)
+		known = append(known, e.ID, v.ID, v.From.ID)
 	}
 	return known, nil
 }
@@ -110,9 +110,9 @@ func findLaterJob(ancestors []ledger.Key) (id string, isLate bool, _ error) {
 			return "", false, err
 		}
 		if hasEnding {
-			hasLaterJob, _, noteErr := t.HasLaterSuccess(at.Offset)
+			isNoted, _, noteErr := t.HasLaterSuccess(at.Offset)
 			v, _, err := t.Verdict(at.Offset)
-			if err := cmp.Or(noteErr, err); hasLaterJob || v.Runs == jobtable.LateUndos || err != nil {
+			if err := cmp.Or(noteErr, err); isNoted || v.Runs == jobtable.LateUndos || err != nil {
 				return e.ID, err == nil, err
 			}
 		}
@@ -138,25 +138,50 @@ func isBeingReplaced(at ledger.Key, e *jobtable.Ending) (bool, error) {
 // judgeParent is findLaterJob for a parent whose next job would not wait for the child.
 func judgeParent(parent, child ledger.Key) (id string, isLate bool, _ error) {
 	ended, isKnown, err := endOf(parent)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", false, err
-	case ended.Outcome == jobtable.WasReplaced:
-		return ended.ID, true, nil
-	case ended.Outcome == jobtable.WasCancelled || ended.Outcome == jobtable.Died:
-		former := ids.FormerHolder{Key: parent, ID: ended.ID, Time: ended.Time}
-		if isLate, err := former.HasLaterJob(false); isLate || err != nil {
-			return ended.ID, isLate, err
-		}
+	}
+	if isLate, err := hasLaterJob(parent, &ended); isLate || err != nil {
+		return ended.ID, isLate, err
 	}
 
-	// A verdict shows that the child has outlived a parent. If its link has no name, it has passed from that parent to this one.
+	// A verdict shows that the child has outlived a job above it, which need not be its present parent.
 	v, isOrphan, err := child.Partition.Table.Verdict(child.Offset)
 	if !isOrphan {
 		return "", false, err
 	}
+	if v.From != (jobtable.Origin{}) {
+		isLate, err := judgeOrigin(child.Partition.Queue, &v.From)
+		return v.From.ID, isLate, err
+	}
 	link, _, err := child.Partition.Table.Link(child.Offset)
-	return cmp.Or(v.From, v.ID), !isKnown || link.Name == "", err
+	return v.ID, !isKnown || link.Name == "", err // without a name, it has passed from that job to this one
+}
+
+// judgeOrigin reports whether the id of the job that a verdict comes from has a later job, or may have had one.
+func judgeOrigin(q *ledger.Queue, origin *jobtable.Origin) (isLate bool, _ error) {
+	p := q.PartitionAt(&origin.Place)
+	if origin.ID == "" || p == nil {
+		return origin.ID != "", nil
+	}
+	if err := p.Load(); err != nil {
+		return false, err
+	}
+	at := p.Key(origin.Offset)
+	ended, _, err := endOf(at)
+	if err != nil || ended.ID != origin.ID { // it has left the history, or a move has given it another offset
+		return err == nil, err
+	}
+	return hasLaterJob(at, &ended)
+}
+
+// hasLaterJob reports whether a job has ended without success, and its id has had another job since.
+func hasLaterJob(at ledger.Key, ended *jobtable.Ended) (bool, error) {
+	if ended.Outcome != jobtable.WasCancelled && ended.Outcome != jobtable.Died {
+		return ended.Outcome == jobtable.WasReplaced, nil
+	}
+	former := ids.FormerHolder{Key: at, ID: ended.ID, Time: ended.Time}
+	return former.HasLaterJob(false)
 }
 
 // endOf returns how a job has ended. An open job has no outcome. isKnown is false for a finished job that the history does not list.

@@ -123,7 +123,7 @@ func (u *Unwinder) visit(p *ledger.Partition, e *jobtable.Ending, n jobtable.Not
 	case isSpared(v):
 		return goesOn, nil
 	}
-	v.From = cmp.Or(v.From, e.ID)
+	v.From = cmp.Or(v.From, originOf(p, e.Offset, e.ID))
 	return goesOn, passVerdict(other, job, v)
 }
 

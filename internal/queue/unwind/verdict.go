@@ -79,6 +79,10 @@ func verdictOn(p *ledger.Partition, e *jobtable.Ending) (jobtable.Verdict, error
 	return v, nil
 }
 
+func originOf(p *ledger.Partition, offset int64, id string) jobtable.Origin {
+	return jobtable.Origin{Place: p.StoredPlace(offset), ID: id}
+}
+
 // isSpared reports whether a verdict says that the job succeeded before its order could stop it. The ending then neither runs nor drops
 // the job's undos.
 func isSpared(v jobtable.Verdict) bool { return v == jobtable.Verdict{Outcome: jobtable.Succeeded} }
@@ -159,7 +163,7 @@ func (u *Unwinder) verdictOfParent(o *notes.Orphan) (v jobtable.Verdict, ok bool
 		if v, err = verdictOn(above, &e); isSpared(v) {
 			v = orphaned
 		}
-		v.From = cmp.Or(v.From, e.ID)
+		v.From = cmp.Or(v.From, originOf(above, e.Offset, e.ID))
 		return v, true, err
 	case o.Parent.Is(jobtable.Superseded):
 		// The parent was replaced while it was dead and had no undos. It stays dead, and never comes back.
@@ -206,7 +210,7 @@ func verdictInHistory(p *ledger.Partition, offset int64) (v jobtable.Verdict, is
 		return skipped, true, nil
 	}
 	v = runAll
-	v.From = ended.ID
+	v.From = originOf(p, offset, ended.ID)
 	return v, true, nil
 }
 

@@ -9,8 +9,14 @@ type Verdict struct {
 	Outcome Outcome
 	ID      string // of the job
 	Cause   string // why the undos that do not run are dropped
-	// From is the id of the job above whose end has led to the verdict. A stored verdict may lack it.
-	From string
+	// From is the job above whose end has led to the verdict. It is zero for the verdict of that job itself, and a stored one may lack it.
+	From Origin
+}
+
+// Origin names a job that has ended.
+type Origin struct {
+	Place
+	ID string
 }
 
 // UndoScope says which of a job's undos run. The numbers are stored.
@@ -29,8 +35,8 @@ const (
 func (v *Verdict) Note() Note {
 	value := appendVarints(nil, int64(v.Runs), int64(v.Outcome))
 	value = appendText(appendText(value, v.ID), v.Cause)
-	if v.From != "" {
-		value = appendText(value, v.From)
+	if v.From != (Origin{}) {
+		value = appendText(v.From.appendTo(value), v.From.ID)
 	}
 	return Note{Kind: verdictNote, Value: value}
 }
@@ -50,7 +56,7 @@ func decodeVerdict(value []byte) (Verdict, error) {
 	v.ID = r.text(MaxID)
 	v.Cause = r.text(math.MaxInt32)
 	if len(r.rest) > 0 {
-		v.From = r.text(MaxID)
+		v.From = Origin{r.place(), r.text(MaxID)}
 	}
 	if r.failed {
 		return Verdict{}, corrupt("verdict on the undos of a job", value)

@@ -78,7 +78,6 @@ type confirmScreen struct {
 	frame
 	Queue         string
 	Sequel        string
-	Warning       string
 	Terms         []setting
 	Address, Back string
 	IsDestructive bool
