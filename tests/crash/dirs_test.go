@@ -163,6 +163,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithHeld {
 			t.Run(version+"/"+oldHeld, func(t *testing.T) { openOldHeld(t, filepath.Join(home, oldHeld)) })
 		}
+		if numberOfArchive(t, version) >= firstWithAgain {
+			t.Run(version+"/"+oldAgain, func(t *testing.T) { openOldAgain(t, filepath.Join(home, oldAgain), 2*time.Minute, false) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -342,6 +345,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldSagasDir(t, filepath.Join(home, oldSagas))
 	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
 	makeOldHeldDir(t, filepath.Join(home, oldHeld))
+	makeOldAgainDir(t, filepath.Join(home, oldAgain))
 	makeOldTimeDir(t, filepath.Join(home, oldTime))
 	makeOldImportsDir(t, filepath.Join(home, oldImports))
 	makeOldShardsDir(t, filepath.Join(home, oldShards))
