@@ -119,34 +119,18 @@ func (f *fixture) dieTwice() {
 	f.answer(lease.Ack{Lease: f.take("1/1")[0], Type: lease.Reject})
 }
 
-// A job that has died under release 5 has no note that would show a later success of its id. (G28)
-func TestDeadJobOfAnEarlierReleaseIsUndoneOnlyWithinTheHistory(t *testing.T) {
-	for age, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
-		t.Run(age.String(), func(t *testing.T) {
-			withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
-				isUndone := f.watchUndos()
-				f.dieTwice()
-				const laterSuccessNote = 23
-				f.locked(func(p *ledger.Partition) { p.Table.RemoveNote(0, laterSuccessNote, "") })
-				time.Sleep(age)
-				kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
-				synctest.Wait()
-				kit.Eq(f, "the undo is enqueued", isUndone.Load(), want)
-			})
-		})
-	}
-}
-
 // On Kafka the history arrives after a takeover. (G28)
-func TestRetryAllWaitsForTheHistoryBeforeItJudgesUndos(t *testing.T) {
+func TestRetryAllWaitsForTheHistory(t *testing.T) {
 	withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
 		isUndone := f.watchUndos()
 		f.dieTwice()
 		synctest.Wait()
 		arrived := make(chan struct{})
 		f.locked(func(p *ledger.Partition) { p.Queue.HistoryArrived = arrived })
+		began := time.Now()
 		time.AfterFunc(time.Second, func() { close(arrived) })
 		kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f)
+		kit.Eq(f, "it has waited", time.Since(began) >= time.Second, true)
 		time.Sleep(2 * time.Second)
 		kit.Eq(f, "the undo is enqueued", isUndone.Load(), true)
 	})

@@ -78,7 +78,7 @@ func TestMessageOfADeadJobIsRemovedOrLogged(t *testing.T) {
 				r.post("chat", "", "end")
 				r.wantJob("chat", stream.JobFinished, 1, "")
 				if name == "removed" {
-					r.retryAll(1)
+					r.runNow(filterOf(dead), 1)
 					kit.Advance(time.Second)
 					kit.Check(r, r.repair("chat", operator.Repair{Kind: operator.RemoveMessage, Name: "box"}))
 				}

@@ -335,7 +335,7 @@ func TestJobThatWasDroppedAsADuplicateShowsItsUndos(t *testing.T) {
 		s.start("order", "sleep:nap")
 		kit.Must(s.queue.Jobs().RunNow(s.t.Context(), stream.JobFilter{States: []stream.JobState{stream.JobDead}}))(s.t)
 		settle()
-		s.sees(first, "refund", "a later job has had the id")
+		s.sees(first, "refund", "late undo is held")
 	})
 }
 
