@@ -193,7 +193,7 @@ func TestValues(t *testing.T) {
 		})
 		type hidden struct{ n int }
 		err := p.update(func(tx *state.Tx) { state.Table[hidden]{Name: "hidden"}.Put(tx, "k", hidden{1}) })
-		kit.Says(r, err, stream.ErrInvalidRecord, "has no exported field")
+		kit.Says(r, err, stream.ErrInvalidRecord, "field n of")
 
 		p.stop()
 		r.start(nothing).view(func(v *state.View) {
