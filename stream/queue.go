@@ -98,7 +98,7 @@ type queueClient struct {
 }
 
 // NewQueue opens a queue, and creates it durably if it is new. It logs a warning if one of the topics does not exist yet,
-// and if it changes the settings of a queue that is open.
+// and if its settings differ from those of a queue that is open.
 //
 // Errors: ErrInvalidConfig; ErrInconsistentProtocol if the name belongs to a consumer group, but see QueueConfig.FromGroup;
 // ErrGroupNotEmpty if that group has members; ErrUnknownTopic if DeadLetter does not exist; ErrReadOnly; ErrMetaFailed;

@@ -24,7 +24,7 @@ type QueueInfo struct {
 	Partitions map[TopicPartition]QueueStats
 	Topics     []string // all topics that the queue has been opened with, unless DeleteOffsets has removed them
 	Open       int      // the number of Queue values and Kafka clients that have the queue open
-	// The settings of the last NewQueue, with defaults filled in, or what a Kafka client has changed them to since.
+	// The settings that apply, with defaults filled in; see QueueConfig. A Kafka client may have changed them.
 	MaxAttempts int
 	Lease       time.Duration
 	DeadLetter  string

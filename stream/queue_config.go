@@ -15,8 +15,15 @@ import (
 // QueueConfig configures a Queue. Group and Topics are required.
 //
 // MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues, HoldLateUndos, MaxOpenJobs
-// and MaxWait are stored with the queue. The values from the last NewQueue apply to all Queue values with that Group, and to the Kafka
-// clients that work on the queue through stream/wire.
+// and MaxWait are stored with the queue. They apply to all Queue values with that Group, and to the Kafka clients that work on the queue
+// through stream/wire. While the open values differ, the queue combines them:
+//
+//   - the lowest PerKey, RatePerKey, MaxOpenJobs and MaxWait that is set;
+//   - the highest MaxAttempts, Lease, DedupWindow, KeepDead and KeepFinished, where a default counts with its meaning;
+//   - KeepValues and HoldLateUndos if any value sets them, and the newest DeadLetter that is set.
+//
+// A value ceases to count when it is closed, except that DedupWindow, KeepDead and KeepFinished shorten only ten minutes later, also
+// across a restart. On a share group, the last NewQueue decides alone.
 //
 // The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
 // Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.

@@ -57,7 +57,7 @@ func (c *Coordinator) Join(
 	return m, nil
 }
 
-// join adds a member with its topics, and adopts its settings unless the options say otherwise.
+// join adds a member with its topics, and has its settings count as the options say.
 func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, error) {
 	q.ledger.Mu.Lock()
 	defer q.ledger.Unlock()
@@ -65,12 +65,11 @@ func (q *Queue) join(settings meta.Queue, options member.Options) (*Member, erro
 		return nil, err
 	}
 
+	q.ledger.Begin()
 	m := q.members.New(settings.Topics, options)
 	q.members.Configure(m, settings, options)
 	q.applyBounds()
 	q.members.Admit(m)
-
-	q.ledger.Begin()
 	q.addTopics(m.Topics())
 	q.members.Enter(m)
 	return &Member{m, q}, nil

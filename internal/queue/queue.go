@@ -159,6 +159,7 @@ func (q *Queue) edit(dryRun bool, edit func(*meta.Queue) error) error {
 		return err
 	}
 
+	q.members.Overrule(&settings)
 	q.ledger.SetSettings(settings)
 	q.ledger.AreSettingsUnsaved = true
 	q.noteSettings()

@@ -92,8 +92,14 @@ func TestRatePerKeyOutlastsARestartAndCanBeChanged(t *testing.T) {
 			starts.handle(r.q, 0)
 			r.start()
 			kit.Advance(time.Second)
+			old := r.q
 			r.powerCut()
+			_ = old.Close(r.Context()) // or its rate would still count. In an engine it is closed already.
 		}
+		starts.handle(r.q, 0)
+		r.start()
+		kit.Advance(time.Minute) // a server holds to the rate of the workers from before the cut, which may rejoin
+		r.stop()
 		starts.check(r, "a", 1.0/600, 1)
 
 		for _, c := range []struct {

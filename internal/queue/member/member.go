@@ -25,9 +25,9 @@ type Options struct {
 
 	// External, unless nil, describes a member in another process, which takes numbered leases.
 	External *External
-	// Rejoins says that the member has joined before, so it neither creates the queue nor changes its settings.
+	// Rejoins says that the member has joined before, so it does not create the queue.
 	Rejoins bool
-	// DefersSettings says that its settings replace those of an existing queue only when it first asks for a job.
+	// DefersSettings says that its settings count in an existing queue only from when it first asks for a job.
 	DefersSettings bool
 }
 
@@ -45,6 +45,7 @@ type Member struct {
 	kinds      *kinds.Set // nil: it takes all
 	draining   bool       // it acquires no more
 
+	wish      wish              // zero until its settings count
 	deferred  *deferredSettings // nil once they are applied
 	external  *External         // nil for a session, and for a member in this process
 	sessionOf string            // the external member's id, if it is a Session's
@@ -164,17 +165,23 @@ func (m *Member) stopAcquiring() {
 
 // Leave ends the member's requests and returns its leases, unless they are numbered. A Flush makes that durable. It is
 // idempotent.
-func (m *Member) Leave() {
+func (m *Member) Leave() { m.lockAndLeave(false) }
+
+// LeaveToRejoin is Leave for a worker in another process that goes on running while its keeper stops. Its settings still count for a
+// while, also under the next keeper.
+func (m *Member) LeaveToRejoin() { m.lockAndLeave(true) }
+
+func (m *Member) lockAndLeave(mayRejoin bool) {
 	q := m.set.queue
 	q.Mu.Lock()
 	defer q.Mu.Unlock()
 	if !m.holder.HasLeft {
 		q.Begin()
-		m.leave()
+		m.leave(mayRejoin)
 	}
 }
 
-func (m *Member) leave() {
+func (m *Member) leave(mayRejoin bool) {
 	s := m.set
 	m.stopAcquiring()
 	m.holder.HasLeft = true
@@ -184,6 +191,7 @@ func (m *Member) leave() {
 		s.sessions--
 	}
 	s.queue.IsOpen = len(s.members) > 0
+	s.removeWorker(m, mayRejoin)
 	s.core.NoteExit()
 }
 

@@ -19,6 +19,9 @@ import (
 func (s *Set) BeginRound() {
 	s.wakeAsked = false
 	s.hasIdled = false
+	if s.wishes.recheckAt <= s.queue.Now.Elapsed {
+		s.updateSettings()
+	}
 }
 
 // HasIdled reports whether a request has found no further job in this round.

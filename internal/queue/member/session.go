@@ -76,7 +76,7 @@ func (s *Session) Abandon() {
 	}
 	q.Begin()
 	m.set.leases.Abandon(&m.holder)
-	m.leave()
+	m.leave(false)
 }
 
 // EndSessions ends the sessions that have asked for one of the topics.
@@ -84,7 +84,7 @@ func (s *Set) EndSessions(topics []string) {
 	isNamed := func(name string) bool { return slices.Contains(topics, name) }
 	for m := range s.members {
 		if m.isSession() && slices.ContainsFunc(m.topicNames, isNamed) {
-			m.leave()
+			m.leave(false)
 		}
 	}
 }

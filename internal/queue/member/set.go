@@ -48,6 +48,7 @@ type Set struct {
 	members  map[*Member]struct{}
 	sessions int                // among the members
 	backoff  *client.JobBackoff // see externalBackoff
+	wishes   wishes
 
 	requests  []*Request // waiting, oldest first
 	serving   []*Request // their attempts are being committed
@@ -60,6 +61,8 @@ type Set struct {
 func NewSet(q *ledger.Queue, core Core, leases *lease.Set, registry *kinds.Registry, candidates *poison.Candidates) *Set {
 	s := &Set{queue: q, core: core, leases: leases, kinds: registry, poison: candidates, members: map[*Member]struct{}{}}
 	s.gatherer.waiter = gather.NewWaiter()
+	s.wishes.timer.Init(q.Wake)
+	s.wishes.recheckAt = ledger.Never
 	return s
 }
 
@@ -101,11 +104,12 @@ func (s *Set) ReplaceTopic(old, t *ledger.Topic) {
 	}
 }
 
-// LeaveAll ends all members.
+// LeaveAll ends all members, and leaves the settings as they are.
 func (s *Set) LeaveAll() {
 	for m := range s.members {
-		m.leave()
+		m.leave(true)
 	}
+	s.queue.Clock.Cancel(&s.wishes.timer)
 }
 
 // CheckNotOpenOn returns an error if a member other than a session works on one of the topics.

@@ -45,6 +45,10 @@ type Queue struct {
 
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
+	// HasWorkers says that workers in other processes are running, whose settings the next process has to keep until they rejoin.
+	HasWorkers bool `json:"hasWorkers,omitempty"`
+	// ShortensAt is the wall clock in ms from which a worker may shorten DedupWindow, KeepDead and KeepFinished; 0: none has asked to.
+	ShortensAt int64 `json:"shortensAtMs,omitempty"`
 	// Clock is what the queue knows of the wall clock; nil if it has never distrusted the wall clock.
 	Clock *Clock `json:"clock,omitempty"`
 

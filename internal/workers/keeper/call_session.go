@@ -103,7 +103,7 @@ func (o *openCall) serve(ctx context.Context, in *incoming) error {
 	}
 	o.config.Group = in.queueName
 	applySettings(&o.config, o.settings)
-	if q, err := in.queue(); err == nil && o.rejoins && !o.defersSettings {
+	if q, err := in.queue(); err == nil && o.rejoins && !o.defersSettings && o.config.DeadLetter != "" {
 		stored, _ := q.Use()
 		o.config.DeadLetter = stored.DeadLetter // the worker's may have been deleted since
 	}
@@ -170,7 +170,10 @@ type leaveCall struct {
 
 func (l *leaveCall) arguments(c *codec) { c.text(&l.worker) }
 
-func (l *leaveCall) serve(_ context.Context, in *incoming) error {
+func (l *leaveCall) serve(ctx context.Context, in *incoming) error {
 	in.removeSession(sessionKey{in.queueName, l.worker})
+	if q, err := in.queue(); err == nil {
+		return q.Flush(ctx) // or the next keeper would wait for the worker to rejoin
+	}
 	return nil
 }

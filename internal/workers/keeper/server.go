@@ -86,7 +86,8 @@ func (s *Server) Close() {
 	s.mu.sessions = nil
 	s.mu.Unlock()
 	for _, session := range sessions {
-		session.end()
+		session.expiry.Stop()
+		session.member.LeaveToRejoin()
 	}
 }
 
@@ -104,11 +105,6 @@ type session struct {
 		sync.Mutex
 		version int64 // see declaration
 	}
-}
-
-func (s *session) end() {
-	s.expiry.Stop()
-	s.member.Leave()
 }
 
 // addSession registers a session for the member, and takes ownership of the member. If the session exists already, or there are
@@ -149,7 +145,8 @@ func (s *Server) removeSession(key sessionKey) {
 	delete(s.mu.sessions, key)
 	s.mu.Unlock()
 	if removed != nil {
-		removed.end()
+		removed.expiry.Stop()
+		removed.member.Leave()
 	}
 }
 

@@ -49,6 +49,7 @@ func TestMaxOpenJobs(t *testing.T) {
 		kit.Eq(t, "refused", r.metrics().Refused, 3)
 
 		r.queue(stream.QueueConfig{MaxOpenJobs: 4})
+		r.ok(q.Close(r.ctx))
 		r.ok(r.tryJob("e"))
 		r.restart()
 		enqueue := func() error {

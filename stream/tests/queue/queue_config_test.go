@@ -186,7 +186,7 @@ func TestQueueHandlerObeysMaxRunTime(t *testing.T) {
 	})
 }
 
-// NewQueue warns of a topic that does not exist, and of the settings that it changes for the workers of an open queue.
+// NewQueue warns of a topic that does not exist, and of the settings in which it differs from the workers of an open queue.
 func TestNewQueueWarns(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		rig.Create(t, r.direct(), "dead", 1)
@@ -201,9 +201,9 @@ func TestNewQueueWarns(t *testing.T) {
 			KeepDead: time.Minute,
 		})
 		kit.Contains(t, logged(), `does not exist; the queue waits for it" queue=q topic=jbos`,
-			`queue=q changes="MaxAttempts from 10 to 3, Lease from 30s to 1h0m0s, DeadLetter from none to dead, `+
-				`PerKey from 1 to 0, DedupWindow from 0s to 1s, KeepDead from 0s to 1m0s"`)
-		kit.Eq(t, "lines", strings.Count(logged(), "\n"), 2)
+			`queue=q changes="Lease from 30s to 1h0m0s, DeadLetter from none to dead, DedupWindow from 0s to 1s"`,
+			`queue=q settings="MaxAttempts is 10 and not 3, PerKey is 1 and not 0, KeepDead is 0s and not 1m0s"`)
+		kit.Eq(t, "lines", strings.Count(logged(), "\n"), 3)
 	})
 }
 
@@ -308,8 +308,9 @@ func TestQueuePerKeyChanges(t *testing.T) {
 			{1, "retrying held held held"}, {3, "retrying retrying ready held"}, {2, "retrying retrying held held"},
 			{0, "retrying retrying ready ready"}, {1, "retrying held held held"},
 		} {
+			r.ok(q.Close(r.ctx))
 			r.powerCut()
-			r.queue(stream.QueueConfig{PerKey: step.perKey})
+			q = r.queue(stream.QueueConfig{PerKey: step.perKey})
 			var want []string
 			for i, state := range strings.Fields(step.want) {
 				want = append(want, fmt.Sprint(i, " ", state))

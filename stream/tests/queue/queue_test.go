@@ -176,13 +176,13 @@ func TestQueueDelayAndClockSteps(t *testing.T) {
 	}
 }
 
-// The last NewQueue sets attempts, lease and dead-letter topic for all values. Topics and backoff stay with each.
+// Attempts, lease and dead-letter topic apply to all values. Topics and backoff stay with each.
 func TestQueueSettingsOfNameAndValue(t *testing.T) {
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		rig.Create(t, r.direct(), "more", 1)
 		rig.Create(t, r.direct(), "dlq", 1)
 		r.fill(rig.TP("more", 0), 7, 8)
-		first := r.queue(stream.QueueConfig{Backoff: func(int) time.Duration { return 0 }})
+		first := r.queue(stream.QueueConfig{MaxAttempts: 1, Backoff: func(int) time.Duration { return 0 }})
 		last := r.queue(stream.QueueConfig{
 			Topics: []string{"more"}, MaxAttempts: 2, Lease: time.Hour, DeadLetter: "dlq",
 		})

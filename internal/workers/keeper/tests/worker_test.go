@@ -163,7 +163,7 @@ func TestFinishAfterTheLease(t *testing.T) {
 	})
 }
 
-// A signal, a cancel, a wait and the newest settings all hold across a restart of the server (G11, G16).
+// A signal, a cancel, a wait and the combined settings all hold across a restart of the server (G11, G16).
 func TestRestartDuringAttempts(t *testing.T) {
 	onSite(t, func(s *site) {
 		ctx, in := s.Context(), s.connect()
@@ -172,7 +172,7 @@ func TestRestartDuringAttempts(t *testing.T) {
 		signalled := next(s, attempts)
 		s.enqueue("cancelled", "")
 		cancelled := next(s, attempts)
-		kit.Check(s, in.queue(stream.QueueConfig{MaxAttempts: 7}).Close(ctx))
+		in.queue(stream.QueueConfig{MaxAttempts: 7})
 		kit.Check(s, in.jobs().Signal(ctx, "signalled", "go", nil))
 		waited := make(chan error, 1)
 		go func() {
