@@ -12,6 +12,8 @@ import (
 
 // Opening is what package job asks of NewQueue beyond the configuration. Share groups ignore it.
 type Opening struct {
+	// PrefersFullQueue asks a cluster's client for a full queue if it has a Backend, whatever its options say.
+	PrefersFullQueue bool
 	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
 	DefersSettings bool
 	// Opened, unless nil, is called before NewQueue succeeds. From then on, declare says which kinds the new value runs; see package

@@ -115,6 +115,14 @@ func ClusterOf(c stream.Client) Cluster {
 	return cluster
 }
 
+// PreferFullQueues gives a client of a Runnel server its Backend, and does nothing for any other client.
+func PreferFullQueues(ctx context.Context, c stream.Client) error {
+	if cluster := ClusterOf(c); cluster != nil {
+		return cluster.PreferFullQueues(ctx)
+	}
+	return nil
+}
+
 // BackendOf returns the backend of a client, even of one that is wrapped. It is nil for a cluster without FullQueues.
 func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, "")).Backend }
 

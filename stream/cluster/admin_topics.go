@@ -48,7 +48,7 @@ const (
 
 // checkConfig is c.Validate, and also refuses what a cluster cannot do.
 func (a admin) checkConfig(c stream.TopicConfig) error {
-	if err := c.Validate(); err != nil || a.client.options.FullQueues {
+	if err := c.Validate(); err != nil || a.client.hasFullQueues() {
 		return err
 	}
 	if deletesFinished(c) {

@@ -126,7 +126,7 @@ type clusterClient struct {
 
 	isElected bool // it is the client of an electedCluster
 
-	keeper *keeper.Client // nil without Options.FullQueues
+	keeper atomic.Pointer[keeper.Client] // nil without Options.FullQueues, until PreferFullQueues finds a Runnel
 	// keeperLink is the transport of keeper if the server is a Runnel. It is atomic because conn may already be dialing when
 	// Connect sets it: franz-go refreshes its metadata in the background.
 	keeperLink atomic.Pointer[keeperLink]
@@ -143,6 +143,7 @@ type clusterClient struct {
 	altered      sync.Map     // name → time.Time at which this client last changed the topic's settings
 	ageAdvised   sync.Map     // name → true if the topic needs no warning of its segment.ms any more
 	queueTopics  sync.Map     // name → true if the client has opened a queue with the topic
+	shareQueues  sync.Map     // name → true if the client has opened the queue as a share group
 	topicChanges atomic.Int64 // counts this client's changes of topics, so that its consumers notice them at once
 	mu           struct {
 		sync.Mutex
@@ -251,10 +252,10 @@ func closeAll[T child](c *clusterClient, open []child, closeOne func(T, context.
 
 func (c *clusterClient) Admin() stream.Admin {
 	if c.elected != nil {
-		return electedAdmin{fullAdmin{c.admin(), c.keeper}, c.elected}
+		return electedAdmin{fullAdmin{c.admin(), c.keeper.Load()}, c.elected}
 	}
-	if c.keeper != nil {
-		return fullAdmin{c.admin(), c.keeper}
+	if k := c.keeper.Load(); k != nil {
+		return fullAdmin{c.admin(), k}
 	}
 	return c.admin()
 }

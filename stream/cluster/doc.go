@@ -23,7 +23,8 @@
 //
 //   - A Runnel server, or "a Runnel", is an engine that serves Kafka's protocol through package wire, as "runnel serve" does.
 //   - An instance is one running copy of your program.
-//   - A full queue is a queue that a client opens with Options.FullQueues. It has all the features of an engine's queue, such as
+//   - A full queue is a queue that a client opens with Options.FullQueues, or with job.Open on a Runnel server.
+//     It has all the features of an engine's queue, such as
 //     ids, due times, keys and workflows. The term does not mean that the queue has no room.
 //   - The keeper is the process that runs a full queue for workers in other processes. It is the Runnel server or, on Kafka, the
 //     instance that the queue's instances have elected.
@@ -212,9 +213,9 @@
 //     count as Ready, and Dead is 0. Oldest can miss a job that another client has leased.
 //   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for topics that it is not open on. After a
 //     crash, the queue counts as open for 45 s.
-//   - Without FullQueues, the client refuses the same settings and headers on a Runnel server as on Kafka. But the server's engine
-//     runs the queue, so the due times, ids and PerKey of the serving program apply, and no job blocks a partition. The client's
-//     NewQueue overwrites the queue's MaxAttempts, Lease and DeadLetter.
+//   - On a Runnel server, only NewQueue opens a share group, and it refuses the same settings as on Kafka. But the server's engine
+//     runs the queue, so the due times, ids and PerKey of its other workers apply, and no job blocks a partition. NewQueue
+//     overwrites the queue's MaxAttempts, Lease and DeadLetter.
 //
 // # Edge cases of Admin
 //

@@ -39,7 +39,7 @@ func (c *clusterClient) connectFullQueues(ctx context.Context) error {
 		}
 	}
 	c.elected = c.newElected(*cmp.Or(tuning, &elected.Tuning{}))
-	c.keeper = keeper.NewClient(c.elected, c.options.Logger, c.options.RequestTimeout)
+	c.keeper.Store(keeper.NewClient(c.elected, c.options.Logger, c.options.RequestTimeout))
 	return nil
 }
 
@@ -60,10 +60,45 @@ func (c *clusterClient) connectToRunnel(ctx context.Context) error {
 		link.close()
 		return err
 	}
-	c.keeperLink.Store(link)
-	c.keeper = keeper.NewClient(link, c.options.Logger, c.options.RequestTimeout)
+	if !c.adoptLink(link) {
+		link.close()
+	}
 	return nil
 }
+
+// adoptLink makes a link the transport of c.keeper, and reports whether it has. It has not if the client has one already, or is closed.
+func (c *clusterClient) adoptLink(link *keeperLink) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.closed != nil || c.keeper.Load() != nil {
+		return false
+	}
+	c.keeperLink.Store(link)
+	c.keeper.Store(keeper.NewClient(link, c.options.Logger, c.options.RequestTimeout))
+	return true
+}
+
+// PreferFullQueues implements backend.Cluster. Connect does not do this, so that a program without jobs needs no further connection, and
+// works with a server of any version.
+func (a admin) PreferFullQueues(ctx context.Context) error {
+	c := a.client
+	takesForKafka := *hidden.Of(&c.options) != nil
+	if c.hasFullQueues() || takesForKafka {
+		return nil
+	}
+	if isRunnel, err := c.conn.isRunnel(ctx); !isRunnel {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.options.RequestTimeout)
+	defer cancel()
+	if err := c.connectToRunnel(ctx); !errors.Is(err, errNoQueueCalls) {
+		return err
+	}
+	return nil
+}
+
+// hasFullQueues reports whether the client may use what only full queues have, such as ids and DeleteFinished.
+func (c *clusterClient) hasFullQueues() bool { return c.options.FullQueues || c.keeper.Load() != nil }
 
 // refuseOlderRunnel returns an error if the server is a Runnel of a release without full queues. The client must not treat that
 // server as Kafka: after the server's upgrade, each queue would start over.
@@ -94,7 +129,7 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 		q.leave, err = c.elected.Open(ctx, config)
 	}
 	if err == nil {
-		q.Worker, err = c.keeper.NewWorker(ctx, config, opening)
+		q.Worker, err = c.keeper.Load().NewWorker(ctx, config, opening)
 	}
 	if err != nil {
 		q.handOver(ctx, c.options.RequestTimeout)

@@ -51,7 +51,7 @@ func (c *clusterClient) Metrics() stream.Metrics {
 	hidden.Of(&m).Known = known
 	for name := range m.Queues {
 		i := slices.Index(names, name)
-		known.Queues[name] = c.knownOfQueue(i >= 0 && errs[i] == nil)
+		known.Queues[name] = c.knownOfQueue(name, i >= 0 && errs[i] == nil)
 	}
 	if c.elected != nil {
 		for _, name := range c.elected.AddMetrics(&m) {
@@ -69,11 +69,11 @@ func (a admin) Processors() *client.Processors { return &a.client.processors }
 
 // knownOfQueue returns the names of the metrics that the client knows for a queue that another process runs. isMeasured says that
 // the queue has just been described successfully.
-func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
-	switch {
-	case c.keeper != nil && isMeasured:
+func (c *clusterClient) knownOfQueue(name string, isMeasured bool) []string {
+	switch isFull := !c.isShareQueue(name); {
+	case isFull && isMeasured:
 		return knownOfFullQueue
-	case c.keeper != nil:
+	case isFull:
 		return nil
 	case isMeasured:
 		return slices.Concat(knownOfBacklog, knownOfHeldJobs, knownOfAttempts)
@@ -81,11 +81,19 @@ func (c *clusterClient) knownOfQueue(isMeasured bool) []string {
 	return knownOfAttempts
 }
 
+// isShareQueue reports whether the client has opened a queue as a share group. On a Runnel, it may have full queues too.
+func (c *clusterClient) isShareQueue(name string) bool {
+	_, isShare := c.shareQueues.Load(name)
+	return isShare
+}
+
 // queuesToMeasure returns the queues whose backlog Metrics reads. It leaves out the full queues that the client has closed, since
 // the client might have to run such a queue to measure it.
 func (c *clusterClient) queuesToMeasure() (names []string) {
-	if c.keeper == nil {
-		return slices.Collect(maps.Keys(c.counters().Queues))
+	for name := range c.counters().Queues {
+		if c.isShareQueue(name) {
+			names = append(names, name)
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,8 +108,8 @@ func (c *clusterClient) queuesToMeasure() (names []string) {
 // like an empty queue.
 func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) error {
 	describe := c.admin().groupInfo
-	if c.keeper != nil {
-		describe = c.keeper.DescribeQueue
+	if !c.isShareQueue(name) {
+		describe = c.keeper.Load().DescribeQueue
 	}
 	g, err := describe(ctx, name)
 	if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
@@ -116,15 +124,15 @@ func (c *clusterClient) refreshQueueStats(ctx context.Context, name string) erro
 	if g.Queue != nil {
 		m.QueueStats = g.Queue.QueueStats
 		m.Paused = g.Queue.Paused
-		m.Clients = c.clientsOf(g.Queue)
+		m.Clients = c.clientsOf(name, g.Queue)
 	}
 	c.mu.queues[name] = m
 	return nil
 }
 
 // clientsOf returns QueueMetrics.Clients. The brokers only count the members of a share group.
-func (c *clusterClient) clientsOf(q *stream.QueueInfo) int {
-	if c.keeper == nil {
+func (c *clusterClient) clientsOf(name string, q *stream.QueueInfo) int {
+	if c.isShareQueue(name) {
 		return q.Open
 	}
 	return len(q.Clients)

@@ -39,8 +39,11 @@ type Options struct {
 	SASL SASL
 
 	// FullQueues makes the client open full queues in place of Kafka's share groups. A full queue has all the features of an
-	// engine's queue: due times, ids, PerKey, results, workflows and stream.JobsOf. NewQueue stores all settings of its
-	// QueueConfig, and they apply to all instances.
+	// engine's queue: due times, ids, PerKey, results, workflows and stream.JobsOf. The settings of a QueueConfig apply to
+	// all instances.
+	//
+	// On a Runnel server, job.Open and outbox.Outbox.Run turn this on for their client, and only its NewQueue still goes by the option.
+	// On Kafka, the option alone chooses.
 	//
 	// If the server is a Runnel, it is the keeper that runs the queues, and the seeds may also name its standbys. On Kafka 3.5 or
 	// later, the instances that have a queue open elect one of themselves as the keeper, which stores the queue's state in the

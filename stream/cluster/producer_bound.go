@@ -50,7 +50,7 @@ func (b *producerBatch) noteStored() {
 // passGates takes a record through the client's gates, and may wait for room.
 func (s sender) passGates(r *pendingRecord, e *entry) (ticket bound.Ticket, err error) {
 	p := s.producer
-	gates, _ := p.client.keeper.Gates(r.Topic)
+	gates, _ := p.client.keeper.Load().Gates(r.Topic)
 	if gates == nil {
 		return ticket, nil
 	}
@@ -65,7 +65,7 @@ func (s sender) passGates(r *pendingRecord, e *entry) (ticket bound.Ticket, err 
 		scope = &s.txn.bounds
 	}
 	ticket, err = p.bounds.Admit(e.ctx, gates, r.Topic, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
-	_, e.hasPassedBound = p.client.keeper.Gates(r.Topic)
+	_, e.hasPassedBound = p.client.keeper.Load().Gates(r.Topic)
 	if e.call != nil && err == nil { // the queue's gate in another topic may have judged the call
 		e.hasPassedBound = e.hasPassedBound || e.call.hasPassed
 		e.call.hasPassed = e.hasPassedBound

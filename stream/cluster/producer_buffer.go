@@ -158,7 +158,7 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	t, err := p.choosePartition(e.ctx, r)
 	if p.forwarding != nil && err == nil {
 		t = t.withoutLimits()
-	} else if !p.client.options.FullQueues {
+	} else if !p.client.hasFullQueues() {
 		err = cmp.Or(err, checkNoJobHeaders(r.Headers))
 	}
 	switch {

@@ -248,7 +248,7 @@ func (p *producer) sendRequest(leader int32, request *produceRequest) (err error
 					call.invalid = append(call.invalid, record.RelativeOffset)
 				}
 				call.err = codeError(r.ErrorCode, call.tp, r.ErrorMessage)
-				if full := diskFullError(r.ErrorCode, call.tp, r.ErrorMessage); full != nil && p.client.options.FullQueues {
+				if full := diskFullError(r.ErrorCode, call.tp, r.ErrorMessage); full != nil && p.client.hasFullQueues() {
 					call.err = full
 				}
 				if full := refusalOf(&r); full != nil {

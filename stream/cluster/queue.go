@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
@@ -104,12 +105,12 @@ type lease struct {
 	err               error
 }
 
-// NewQueue opens a full queue if Options.FullQueues is set. Otherwise it stores the settings with the share group, and joins the
-// group.
+// NewQueue opens a full queue if Options.FullQueues is set, and for package job on a Runnel. Otherwise it stores the settings with the
+// share group, and joins the group.
 func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	open := c.newShareQueue
-	if c.keeper != nil {
+	if c.keeper.Load() != nil && (c.options.FullQueues || backend.OpeningOf(ctx).PrefersFullQueue) {
 		open = c.newFullQueue
 	}
 	q, err := open(ctx, cfg)
@@ -130,6 +131,7 @@ func (c *clusterClient) newShareQueue(ctx context.Context, cfg stream.QueueConfi
 		return nil, err
 	}
 
+	c.shareQueues.Store(cfg.Group, true)
 	var id [16]byte
 	_, _ = rand.Read(id[:])
 	q := &queue{client: c, config: cfg, memberID: base64.RawURLEncoding.EncodeToString(id[:]), ended: make(chan struct{})}
@@ -326,6 +328,9 @@ func (q *queue) setAck(l *lease, ack int8, delay time.Duration, reason error) {
 	case ack != ackRelease:
 	case q.isLastAttempt(l):
 		ack, delay = ackReject, 0
+		if reason == errSnoozed {
+			q.logLastSnooze(l)
+		}
 	case reason == errSnoozed:
 		q.mu.counts.Snoozed++
 	case q.mu.delivered[l.delivery] != nil:
@@ -340,6 +345,15 @@ func (q *queue) setAck(l *lease, ack int8, delay time.Duration, reason error) {
 	l.reason = reason
 	l.due = time.Now().Add(delay)
 	q.withdraw(l)
+}
+
+// logLastSnooze logs a job that dies although its handler has not failed.
+func (q *queue) logLastSnooze(l *lease) {
+	q.events.Add(func() {
+		q.client.options.Logger.Error("a job is dead because it has snoozed in its last attempt; a share group counts each snooze as one",
+			"queue", kafka.Printable(q.config.Group), "partition", l.tp, "offset", l.offset, "attempt", l.attempt,
+			"remedy", "set cluster.Options.FullQueues")
+	})
 }
 
 // isLastAttempt reports whether a release would make the record dead; mu is held.

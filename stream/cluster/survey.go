@@ -96,11 +96,11 @@ func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey
 		if g, err = a.groupInfo(ctx, name); g.Queue != nil {
 			s.Info = *g.Queue
 		}
-	case a.client.keeper == nil:
+	case a.client.keeper.Load() == nil:
 		err = kafka.UnknownQueue(name)
 	default:
 		s.Keeper = a.keeperOf(ctx, name)
-		s.Info, s.Pace, err = a.client.keeper.MeasureQueue(ctx, name)
+		s.Info, s.Pace, err = a.client.keeper.Load().MeasureQueue(ctx, name)
 	}
 	return s, err
 }

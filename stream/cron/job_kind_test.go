@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -90,11 +91,13 @@ func withBothOn(t *testing.T, withClients func(*testing.T, func(*rig)), scenario
 	})
 }
 
-// withShareGroups is withRig on a cluster without FullQueues. The rig has no engine.
+// withShareGroups is withRig on Kafka without FullQueues. The rig has no engine.
 func withShareGroups(t *testing.T, fn func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		server := streamtest.Kafka(t)
-		client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial}))(t)
+		options := &cluster.Options{Dial: server.Dial}
+		elected.Tuning{}.Apply(options) // the client takes the server for Kafka
+		client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, options))(t)
 		t.Cleanup(func() { kit.Check(t, client.Close()) })
 		fn(&rig{t: t, client: client})
 	})

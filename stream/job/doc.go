@@ -34,7 +34,7 @@
 // # The keeper
 //
 // The keeper is the process that runs a queue for workers in other processes: the Runnel server, or on Kafka the elected instance.
-// Workers in other processes need cluster.Options.FullQueues for ids, due times, keys and workflows.
+// Workers on Kafka need cluster.Options.FullQueues for ids, due times, keys and workflows.
 //
 // # What is stored
 //

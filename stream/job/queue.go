@@ -15,6 +15,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/stream"
@@ -29,7 +30,7 @@ type Config struct {
 	// Workers is how many handlers Run calls at a time; 0: Queue.Workers, or 1.
 	Workers int
 	// Queue has the other settings of the queue. Its Group is Name, and its Topics are by default only Name. A KeepFinished
-	// of 0 means a day, and a negative one no history. A cluster without FullQueues has no history.
+	// of 0 means a day, and a negative one no history. A share group on Kafka has no history.
 	Queue stream.QueueConfig
 	// Topic is passed to Admin.EnsureTopic for each topic of the queue. A topic that Open creates on an engine also gets
 	// DeleteFinished, unless KeepRecords is set.
@@ -120,8 +121,11 @@ type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) 
 
 // Open creates the queue and its topics if they are missing. No job runs before Run.
 //
-// A queue that exists keeps its stored settings, such as PerKey, until Run. So a program that only enqueues does not change
-// them for the workers. On a cluster without FullQueues, Open itself stores them.
+// On an engine and on a Runnel server, the queue has all features. On Kafka it has them with cluster.Options.FullQueues, and is otherwise
+// a share group.
+//
+// In a queue that exists, the settings, such as PerKey, count from Run to Close; see stream.QueueConfig. So a program that only enqueues
+// does not change them for the workers. In a share group, Open itself stores them.
 //
 // Errors: stream.ErrInvalidConfig; those of Admin.EnsureTopic, Client.NewQueue and Client.NewProducer.
 func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
@@ -130,6 +134,9 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 		return nil, invalid("the client is nil")
 	}
 	if err := config.Validate(); err != nil {
+		return nil, err
+	}
+	if err := internals.PreferFullQueues(ctx, c); err != nil {
 		return nil, err
 	}
 	logger := client.LoggerOrDefault(config.Logger)
@@ -149,7 +156,9 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	}
 
 	var err error
-	opening := backend.Opening{DefersSettings: true, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare }}
+	opening := backend.Opening{
+		PrefersFullQueue: true, DefersSettings: true, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare },
+	}
 	if q.queue, err = newQueue(backend.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
 	}
@@ -199,7 +208,7 @@ func newQueue(ctx context.Context, c stream.Client, config *Config) (stream.Queu
 	return c.NewQueue(ctx, config.queueConfig())
 }
 
-// Jobs returns the means to find, cancel, move and retry the queue's jobs. On a cluster without FullQueues, all their calls return
+// Jobs returns the means to find, cancel, move and retry the queue's jobs. In a share group on Kafka, all their calls return
 // stream.ErrUnsupported.
 func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
 
