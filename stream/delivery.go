@@ -41,7 +41,14 @@ type deliveryPart = hidden.Part[deliveryInside]
 // It is zero if the application has made the delivery.
 type deliveryInside struct {
 	Attempt attempt // nil for a share group
+	Steps   steps   // nil unless package job runs the delivery
 	origin  deliveryOrigin
+}
+
+// steps knows the running steps of a workflow.
+type steps interface {
+	// Current returns the name of the step that the caller is in, or "".
+	Current(ctx context.Context) string
 }
 
 type attempt = backend.Attempt[Record, ChildJob]

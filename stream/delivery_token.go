@@ -50,6 +50,9 @@ func (d *Delivery) Token() string {
 	return origin.record.Token(origin.queue)
 }
 
+// Queue returns the name of the delivery's queue, or "" if the application has made the delivery.
+func (in *deliveryInside) Queue() string { return in.origin.queue }
+
 // FirstOffset returns the offset that the record had before any move.
 func (in *deliveryInside) FirstOffset(d *Delivery) int64 {
 	if in.origin.queue != "" && d.Offset == in.origin.offset {

@@ -22,6 +22,7 @@ type attempt struct {
 	delivery *stream.Delivery
 	watcher  watcher // nil outside rehearsals and tests
 	past     past
+	steps    stepNames
 
 	mu struct {
 		sync.Mutex

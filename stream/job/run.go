@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -23,6 +24,7 @@ func (a *attempt) run(ctx context.Context, handler func(context.Context) error) 
 		defer cancel()
 	}
 	a.ctx = ctx
+	hidden.Of(a.delivery).Steps = &a.steps
 
 	hasReturned := false
 	defer func() {

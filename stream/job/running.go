@@ -52,6 +52,8 @@ func (c *call) enterStep() error {
 // callStep calls the function of a step.
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
 	ctx = context.WithValue(ctx, stepKey{}, c.outermost())
+	ctx, leave := c.steps.enter(ctx, c.name)
+	defer leave()
 	c.began = c.now().UnixMilli()
 	c.past.source.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
 	if c.watcher != nil {

@@ -36,8 +36,9 @@ type Config struct {
 	// Keep is how long a row stays in the table after it was sent; 0: 24 h. An engine that is restored from a backup of
 	// at most this age loses no row.
 	Keep time.Duration
-	// KeepOnce is how long Once remembers a job; 0: 7 times Keep. It must be at least Keep. If the wall clock jumps ahead while Run runs,
-	// Keep and KeepOnce ignore the jump for a day.
+	// KeepOnce is how long Once remembers a job, at least; 0: 7 times Keep. It must be at least Keep. The row of a job that is still open
+	// or dead by then stays for another KeepOnce, if the relay's client can list the job: see Run. If the wall clock jumps ahead while Run
+	// runs, Keep and KeepOnce ignore the jump for a day.
 	KeepOnce time.Duration
 	// Producer configures the relay's producer, such as its Partitioner and MaxMessageBytes. Leave Name and
 	// TransactionalID empty: the relay uses the transactional id _runnel.outbox.<Name>. A TransactionTimeout of 0 means 10 s

@@ -8,13 +8,10 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -130,57 +127,4 @@ func (o *Outbox) insertArgs(records []stream.Record, newToken func() string) ([]
 func (o *Outbox) Notify() {
 	wakeups.Add(1)
 	chans.Signal(o.signals.notified)
-}
-
-// Once records in tx that the job of d is handled, and reports whether this is the first time. If it is not, an earlier transaction with
-// the job has committed, and the handler should return without its change. If such a transaction is still open, Once waits for its
-// outcome. A job is remembered for Config.KeepOnce, after which Run forgets it.
-//
-// Once identifies a job by its topic and the token of its row, so a row that is produced again is the same job. The records that such a
-// job passes to Finish and Save are recognized too, if they have the same keys and values. Any other job is identified by its topic,
-// partition and timestamp, and by the offset that it had before any move. If two queues handle the same records, give each a Scope.
-//
-// The token is in the header runnel.outbox. If you produce a copy of a job to the same topic as a new job, remove that header; Add
-// replaces it by itself. A job that a handler enqueues with Enqueue is a new job in each attempt. A job keeps its identity after a move
-// to a cluster, except in a Delivery that you make from a consumer's record.
-func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
-	query, args, err := o.OnceStatement(d)
-	if err != nil {
-		return false, err
-	}
-	if tx == nil {
-		return false, errNilTx
-	}
-	inserted, err := rowsAffected(tx.ExecContext(usercode.OrBackground(ctx), query, args...))
-	if err != nil {
-		return false, fmt.Errorf("outbox: insert into %s_once: %w", o.config.Name, err)
-	}
-	return inserted == 1, nil
-}
-
-// OnceStatement returns the insert of Once, for a transaction that is not a *sql.Tx. The statement affects one row the
-// first time, and none after that.
-func (o *Outbox) OnceStatement(d *stream.Delivery) (query string, args []any, err error) {
-	if o.invalid != nil {
-		return "", nil, o.invalid
-	}
-	if d == nil {
-		return "", nil, fmt.Errorf("outbox: %w: the delivery is nil", stream.ErrInvalidRecord)
-	}
-	return o.tables.insertOnce(), []any{onceKey(o.scope, d), time.Now().UnixMilli()}, nil
-}
-
-// Scope returns the same outbox with a memory of its own for Once. Without it, the second of two queues that handle
-// one record would be told that the job is done. Use the queue's name.
-func (o *Outbox) Scope(name string) *Outbox {
-	scoped := *o
-	scoped.scope = name
-	return &scoped
-}
-
-// onceKey identifies a job by the fields of its delivery, which the caller may have made from a consumer's record.
-func onceKey(scope string, d *stream.Delivery) string {
-	tp := stream.TopicPartition{Topic: d.Topic, Partition: d.Partition}
-	record := identity.Of(tp, hidden.Of(d).FirstOffset(d), d.Timestamp.UnixMilli(), nil, nil, d.Headers)
-	return fmt.Sprintf("%+q %s", scope, record.Name())
 }

@@ -54,7 +54,7 @@ func attemptPayments(t *testing.T, q stream.Queue) (ds []*stream.Delivery, attem
 	for _, d := range ds {
 		_, args, err := box.OnceStatement(d)
 		kit.Check(t, err)
-		attempts = append(attempts, attempt{args[0].(string), d.Token(), d.Headers})
+		attempts = append(attempts, attempt{args[2].(string), d.Token(), d.Headers})
 	}
 	return ds, attempts
 }
@@ -80,7 +80,7 @@ func TestOnceAfterAMove(t *testing.T) {
 				kit.Eq(t, "attempts", after, before)
 				for i, a := range after {
 					kit.Eq(t, "offset", ds[i].Offset, int64(i))
-					kit.Eq(t, "the key that databases have stored", a.onceKey, fmt.Sprintf(`"" payments 0 %d 100000000000`, 4+2*i))
+					kit.Eq(t, "the short key, which databases have stored", a.onceKey, fmt.Sprintf(`"" payments 0 %d 100000000000`, 4+2*i))
 				}
 				kit.Check(t, q.Accept(ctx, ds...))
 

@@ -51,9 +51,15 @@ func TestStoredForms(t *testing.T) {
 	kit.Eq(t, "value", string(record.Value), `{"session":7,"list":2,"ids":[41],"tokens":["`+token+`"]}`)
 
 	job := stream.Record{Topic: "mail", Partition: 1, Offset: 9, Timestamp: time.UnixMilli(1000)}
-	kit.Eq(t, "job without a token", onceKey("", &stream.Delivery{Record: job}), `"" mail 1 9 1000`)
-	kit.Eq(t, "job with a token", onceKey("a\x00", &stream.Delivery{Record: withToken(job, token)}), `"a\x00" mail `+token)
-	kit.Eq(t, "job with a false token", onceKey("", &stream.Delivery{Record: withToken(job, "\x00")}), `"" mail 1 9 1000`)
+	keyOf := func(scope string, r stream.Record) any {
+		_, args, err := New(nil, Config{}).Scope(scope).OnceStatement(&stream.Delivery{Record: r})
+		kit.Check(t, err)
+		return args[0]
+	}
+	kit.Eq(t, "job without a token", keyOf("", job), `in "" "" "" mail 1 9 1000`)
+	kit.Eq(t, "job with a token", keyOf("a\x00", withToken(job, token)), `in "" "" "a\x00" mail `+token)
+	kit.Eq(t, "job with a false token", keyOf("", withToken(job, "\x00")), `in "" "" "" mail 1 9 1000`)
+	kit.Eq(t, "step", onceKey("q", "charge", `"" mail `+token), `in "q" "S5EI7OVTFAQWM44KI7BPMGIDOIUFNBEU" "" mail `+token)
 }
 
 func FuzzDecodeRecord(f *testing.F) {

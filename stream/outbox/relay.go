@@ -40,6 +40,10 @@ func isAny(err error, kinds []error) bool {
 // and the jobs of Once that are no longer kept. It creates the topic _runnel_outbox, but not those of the records. It reports to
 // the client's Metrics.Outboxes.
 //
+// Before it deletes rows of Once, Run lists the open and dead jobs of their queues, at most 24 times in a KeepOnce. It cannot see those
+// of a share group on Kafka, of another instance's engine, or of a queue that it has no right to ask. On a Runnel server, Run turns
+// cluster.Options.FullQueues on for its client, as job.Open does.
+//
 // Every instance may call Run. A lease in the database chooses the one that sends, and the others stand by. One of them takes over
 // within 2 s after the leader has returned, and about 10 s after it has died. A relay that starts with the leader's engine takes
 // the lease at once, so a restart does not wait. Rows that another living engine has are not sent again; see Config.Grace.
@@ -178,6 +182,10 @@ func (r *relay) serve(ctx context.Context) (err error) {
 		return err
 	}
 	if err := r.checkLease(ctx); err != nil {
+		return err
+	}
+	// The rows may have ids and due times, even if this process never opens their queue.
+	if err := internals.PreferFullQueues(ctx, r.client); err != nil {
 		return err
 	}
 	if r.membership.self.engine, err = r.ensureListTopic(ctx); err != nil {

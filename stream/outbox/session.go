@@ -43,6 +43,8 @@ type session struct {
 	topicsCheckedAt time.Time
 	maintainedAt    time.Time
 	pruning         bool // old rows may be left
+
+	swept chan struct{} // closed when the last sweep has ended; nil before the first
 }
 
 func (s *session) run(ctx context.Context) (err error) {
@@ -52,6 +54,13 @@ func (s *session) run(ctx context.Context) (err error) {
 	}
 	defer s.closeProducer(ctx)
 	defer func() { s.missingTopics = nil }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		cancel()
+		if s.swept != nil {
+			<-s.swept
+		}
+	}()
 	s.usedAt = time.Now().Round(0)
 	if err := s.loadLists(ctx); err != nil {
 		return err
@@ -182,7 +191,11 @@ func (s *session) maintain(ctx context.Context) (err error) {
 		return nil
 	}
 	reached := s.clock.reached(clockguard.Reading{Wall: now.UnixMilli(), At: now, Asleep: vfs.Asleep()})
-	if s.pruning, err = s.tables.prune(ctx, reached.Add(-s.config.Keep), reached.Add(-s.config.KeepOnce)); err != nil {
+	s.pruning, err = s.tables.prune(ctx, reached.Add(-s.config.Keep))
+	if err == nil && !s.pruning {
+		err = s.startSweep(ctx, reached)
+	}
+	if err != nil {
 		return fmt.Errorf("delete old rows: %w", err)
 	}
 	return nil

@@ -40,8 +40,35 @@ func (t tables) insertRows(count int) string {
 	return t.expand(`INSERT INTO {rows} (token, topic, record) VALUES (?, ?, ?)` + strings.Repeat(", (?, ?, ?)", count-1))
 }
 
+// insertOnce takes a key, a time and the short key; see onceKey.
 func (t tables) insertOnce() string {
-	return t.expand(`INSERT INTO {once} (job, handled_at) VALUES (?, ?) ON CONFLICT DO NOTHING`)
+	return t.expand(`INSERT INTO {once} (job, handled_at) SELECT CAST(? AS TEXT), CAST(? AS BIGINT)
+		WHERE NOT EXISTS (SELECT 1 FROM {once} WHERE job = ?) ON CONFLICT DO NOTHING`)
+}
+
+// onceKeysBefore returns the keys of up to limit rows of Once that were handled before a time.
+func (t tables) onceKeysBefore(ctx context.Context, before time.Time, limit int) ([]string, error) {
+	// The limit is in a subquery for the reason that firstOf gives.
+	const query = `SELECT job FROM {once} WHERE handled_at < ? ORDER BY handled_at LIMIT (SELECT CAST(? AS INTEGER))`
+	return selectAll(ctx, t, oneColumn[string], query, before.UnixMilli(), limit)
+}
+
+// renewOnce has rows of Once count as handled now.
+func (t tables) renewOnce(ctx context.Context, keys []any) error {
+	return t.changeOnce(ctx, fmt.Sprintf(`UPDATE {once} SET handled_at = %d`, time.Now().UnixMilli()), keys)
+}
+
+func (t tables) deleteOnce(ctx context.Context, keys []any) error {
+	return t.changeOnce(ctx, `DELETE FROM {once}`, keys)
+}
+
+// changeOnce applies a statement to the rows of Once that have these keys.
+func (t tables) changeOnce(ctx context.Context, statement string, keys []any) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	_, err := t.exec(ctx, statement+` WHERE job IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`, keys...)
+	return err
 }
 
 // firstOf is a condition for the first rowsPerChange keys that a query selects in the order of an index.
@@ -201,20 +228,14 @@ func (t tables) retry(ctx context.Context, topic, reason string) (int64, error) 
 	return t.exec(ctx, query, reason, topic)
 }
 
-// prune deletes some of the rows that were sent, and of the jobs that were handled, before these times. more reports
-// whether others may be left.
-func (t tables) prune(ctx context.Context, sentBefore, handledBefore time.Time) (more bool, err error) {
+// prune deletes some of the rows that were sent before a time. more reports whether others may be left.
+func (t tables) prune(ctx context.Context, sentBefore time.Time) (more bool, err error) {
 	// The age is tested again, as the session is in unmark.
 	query := `DELETE FROM {rows} WHERE ` +
 		t.firstOf("id", "SELECT id FROM {rows} WHERE session IS NOT NULL AND sent_at < ? ORDER BY sent_at") +
 		` AND +session IS NOT NULL AND +sent_at < ?`
 	rows, err := t.exec(ctx, query, sentBefore.UnixMilli(), sentBefore.UnixMilli())
-	if err != nil {
-		return false, err
-	}
-	query = `DELETE FROM {once} WHERE ` + t.firstOf("job", "SELECT job FROM {once} WHERE handled_at < ? ORDER BY handled_at")
-	jobs, err := t.exec(ctx, query, handledBefore.UnixMilli())
-	return max(rows, jobs) == rowsPerChange, err
+	return rows == rowsPerChange, err
 }
 
 // weakSync returns the setting with which a power cut can undo commits, or "". A database in memory has nothing to sync.

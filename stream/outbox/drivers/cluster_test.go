@@ -17,7 +17,9 @@ import (
 // The client of a cluster talks Kafka's protocol, here to an engine.
 func TestClusterClient(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(cluster.Options{})
+		var options cluster.Options
+		elected.Tuning{}.Apply(&options) // the client takes the server for Kafka
+		w.connect(options)
 		clusterScenario(w)
 	})
 }
@@ -35,10 +37,10 @@ func (w *world) connect(options cluster.Options) {
 	w.client = client
 }
 
-// With FullQueues, rows keep their ids and due times, and a relay that starts again repeats none.
+// On a Runnel server, with no option, rows keep their ids and due times, and a relay that starts again repeats none.
 func TestFullQueues(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		w.connect(cluster.Options{FullQueues: true})
+		w.connect(cluster.Options{})
 		fullQueueScenario(w)
 	})
 }

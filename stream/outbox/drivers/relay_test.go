@@ -416,7 +416,7 @@ func TestOldRowsAndJobsArePruned(t *testing.T) {
 
 		time.Sleep(6*time.Hour - 3*time.Minute)
 		kit.Eq(w.t, "new jobs", w.handleAll(), nil)
-		time.Sleep(3 * time.Minute)
+		time.Sleep(21 * time.Minute) // a sweep waits for a 24th of KeepOnce
 		kit.Eq(w.t, "new jobs", w.handleAll(), []string{"a"})
 	})
 }
