@@ -243,7 +243,7 @@ func (q *Queue) losses() (all []loss) {
 	add(q.Repeated > 0, jobs(q.Repeated, "accepted, cancelled, duplicate or dead")+" behind an open one would run again",
 		"let the program finish the open jobs that 'runnel queues jobs' lists, or cancel them")
 	add(q.RemembersIDs, "it would forget the ids of accepted jobs, so one that is enqueued again would run twice",
-		"stop giving ids and wait for the DedupWindow, or open the queue once without one")
+		"stop giving ids and wait for the DedupWindow, or run the queue for ten minutes without one")
 	add(q.Dead > 0, fmt.Sprint("dead records cannot be listed or redriven on the cluster: ", q.Dead), "")
 	add(len(q.Settings) > 0, "on a cluster, NewQueue refuses "+strings.Join(q.Settings, ", "), "")
 	return all

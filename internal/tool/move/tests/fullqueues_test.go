@@ -12,7 +12,6 @@ import (
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
-	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/move"
 	"github.com/runnelmq/runnel/stream"
@@ -188,7 +187,8 @@ func TestFullQueueKeepsJobsWithoutRecords(t *testing.T) {
 func (p *pair) takeRemotely() {
 	queues := internals.Broker(p.src).Queues()
 	options := member.Options{External: &member.External{}, Rejoins: true}
-	worker := kit.Must(queues.Join(p.ctx, "q", meta.Queue{Topics: []string{"t"}}, options))(p)
+	settings, _ := queues.Queue("q").Use()
+	worker := kit.Must(queues.Join(p.ctx, "q", settings, options))(p)
 	kit.Must(worker.Take(p.ctx, 1, member.Order{MaxJobs: 1, MaxBytes: 1}))(p)
 	worker.Leave()
 }

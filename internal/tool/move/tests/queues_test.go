@@ -98,7 +98,12 @@ func TestQueueLossStopsTheSwitch(t *testing.T) {
 				p.enqueue(stream.JobID("a"))
 				kit.Check(p, q.Accept(p.ctx, next(p, q)))
 			},
-			text: "forget the ids", remedy: func(p *pair) { kit.Check(p, p.queue().Close(p.ctx)) },
+			text: "forget the ids",
+			remedy: func(p *pair) {
+				q := p.queue()
+				kit.Advance(11 * time.Minute)
+				kit.Check(p, q.Close(p.ctx))
+			},
 		},
 		"remembered for longer than the history": {
 			config: stream.QueueConfig{DedupWindow: time.Hour, KeepFinished: time.Minute},
