@@ -174,7 +174,7 @@ func (o *flowOracle) checkStart(j *flowJob) {
 	storedAt := o.events[j.firstRound].firstAt(jobStored)
 	for _, order := range o.ordersFor(j, storedAt, orderCancel, orderCancelTree, orderReplace, orderRetry) {
 		// A handler that has been called just before the order returns may report its start just after.
-		if !order.isDone || order.from < storedAt || !time.Now().After(order.end) {
+		if !order.isDone || order.maySpare(j) || order.from < storedAt || !time.Now().After(order.end) {
 			continue
 		}
 		o.require(order.verb == orderRetry, j, "succession: the job starts after %s has returned", order.verb)

@@ -14,9 +14,20 @@ const abortDelay = flowTick
 // dead.
 func (o *flowOrder) isForTree() bool { return o.verb != orderCancel && o.verb != orderReplace }
 
+// maySpare reports whether an order is a cancel that stops a job only if that is dead, since it is an undo.
+func (o *flowOrder) maySpare(j *flowJob) bool {
+	return (o.verb == orderCancel || o.verb == orderCancelTree) && o.kind == "" && j.kind == undoKind
+}
+
 // ownStops returns what may have cancelled or replaced a job itself, or an earlier round of it. An Abort and a deadline count as orders.
 func (h *flowHistory) ownStops(j *flowJob) []*flowOrder {
 	stops := h.ordersFor(j, h.events[j.firstRound].firstAt(jobSent), orderCancel, orderCancelTree, orderReplace)
+	for i, stop := range stops {
+		if stop.maySpare(j) {
+			stops[i] = new(*stop)
+			stops[i].isDone = false
+		}
+	}
 	for _, abort := range h.events[j].of(jobAborts, nil) {
 		stop := &flowOrder{verb: orderAbort, job: j, from: abort.at, end: abort.time.Add(abortDelay)}
 		stop.to = h.firstTickAfter(stop.end)

@@ -82,8 +82,8 @@ func Digest(text string) string {
 
 const digestLength = 32
 
-// ContainsDigest reports whether a text has a part with the form of a Digest.
-func ContainsDigest(text []byte) bool {
+// containsDigest reports whether a text has a part with the form of a Digest.
+func containsDigest(text []byte) bool {
 	length := 0
 	for _, c := range text {
 		if strings.IndexByte(base32Alphabet, c) < 0 {
@@ -95,8 +95,8 @@ func ContainsDigest(text []byte) bool {
 	return false
 }
 
-// WithoutDigests returns a copy of a text in which each part that is a Digest and no longer has been overwritten with zeros.
-func WithoutDigests(text []byte) []byte {
+// withoutDigests returns a copy of a text in which each part that is a Digest and no longer has been overwritten with zeros.
+func withoutDigests(text []byte) []byte {
 	text = slices.Clone(text)
 	start := 0
 	for i := range len(text) + 1 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -69,11 +70,12 @@ func (u *Unwinder) gateUndo(p *ledger.Partition, job *jobtable.Job, ancestors []
 	if err != nil {
 		return false, postpone(p, job, unreadablePause)
 	}
-	if !q.Settings.HoldLateUndos && goesByToken(&current.undo, append(workflowIDs, id)) {
+	undo := &current.undo
+	if !q.Settings.HoldLateUndos && identity.GoesByToken(undo.Key, undo.Value, undo.Headers, append(workflowIDs, id)) {
 		return true, nil
 	}
 	q.Drops.Warn("late undo waits for an operator, since its workflow's id has a later job, or may have had one", "queue", q.Name,
-		"id", id, "undo", current.undo.Name, "partition", p.TP, "offset", job.Offset)
+		"id", id, "undo", undo.Name, "partition", p.TP, "offset", job.Offset)
 	return false, u.hold(p, job, &current)
 }
 

@@ -1,4 +1,4 @@
-package unwind
+package identity
 
 import (
 	"bytes"
@@ -7,20 +7,18 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/identity"
-	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// goesByToken reports whether the record of an undo has a token and, outside its tokens, contains none of the ids. Such an undo finds only
+// GoesByToken reports whether the record of an undo has a token and, outside its tokens, contains none of the ids. Such an undo finds only
 // the effect of its own job. Any other may go by an id, and so reverse the work of a later job with that id.
-func goesByToken(undo *jobtable.Undo, ids []string) bool {
-	texts := [][]byte{undo.Key, undo.Value}
-	for _, h := range undo.Headers {
+func GoesByToken(key, value []byte, headers []kafka.Header, ids []string) bool {
+	texts := [][]byte{key, value}
+	for _, h := range headers {
 		if !isBookkeeping(h.Key) {
 			texts = append(texts, h.Value)
 		}
 	}
-	return slices.ContainsFunc(texts, identity.ContainsDigest) && !slices.ContainsFunc(texts, func(text []byte) bool {
+	return slices.ContainsFunc(texts, containsDigest) && !slices.ContainsFunc(texts, func(text []byte) bool {
 		return slices.ContainsFunc(ids, func(id string) bool { return mentions(text, id) })
 	})
 }
@@ -35,8 +33,8 @@ func mentions(text []byte, id string) bool {
 	if id == "" {
 		return false
 	}
-	if !identity.ContainsDigest([]byte(id)) { // otherwise what looks like a token may be the id
-		text = identity.WithoutDigests(text)
+	if !containsDigest([]byte(id)) { // otherwise what looks like a token may be the id
+		text = withoutDigests(text)
 	}
 	quoted, _ := json.Marshal(id) // a string always has a JSON form
 	escapedAsHTML := quoted[1 : len(quoted)-1]

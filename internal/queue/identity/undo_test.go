@@ -1,10 +1,9 @@
-package unwind
+package identity
 
 import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 func TestGoesByToken(t *testing.T) {
@@ -29,8 +28,7 @@ func TestGoesByToken(t *testing.T) {
 		"id escaped":             {id: `<"7">`, value: token + ` "<\"7\">"`},
 		"id escaped as HTML":     {id: "a&b", value: token + ` "a\u0026b"`},
 	} {
-		undo := jobtable.Undo{Key: []byte(c.key), Value: []byte(c.value), Headers: c.headers}
-		if got := goesByToken(&undo, []string{c.id}); got != c.want {
+		if got := GoesByToken([]byte(c.key), []byte(c.value), c.headers, []string{c.id}); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
