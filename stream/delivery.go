@@ -205,9 +205,11 @@ func Suspend(until time.Time) error {
 // outcome JobReplaced. So the record is never a duplicate, and the last record with an id always runs. Together with NotBefore,
 // this debounces a job or moves it to another time. Without a JobID the header has no effect.
 //
-// Dead jobs with the id stay, but Jobs.RunNow finishes them as replaced. Once Jobs.Enqueue has returned, no earlier record with
-// the id starts, in any topic. If you use a plain producer, give all records of an id the same key, since order is kept only
-// within a partition.
+// The old job's descendants are cancelled, and the undos of its tree run before the new job starts. That also holds for a dead job
+// with undos or children. Other dead jobs with the id stay, but Jobs.RunNow finishes them as replaced.
+//
+// Once Jobs.Enqueue has returned, no earlier record with the id starts, in any topic. If you use a plain producer, give all records
+// of an id the same key, since order is kept only within a partition.
 //
 // If the old job is running, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
 // 1, they do not overlap.

@@ -119,16 +119,13 @@ type QueueConfig struct {
 	// are held meanwhile, in the order of the log, and delay no other key. Records with a nil key are not limited.
 	RatePerKey float64
 
-	// HoldLateUndos leaves late undos to an operator. An undo (see job.Undo) is late if the id of its workflow has a later job that has
-	// not waited for it, so that it could reverse that job's work. By default a late undo runs, which is logged and in the timeline.
-	// Set this option unless each undo finds its effect by a token.
+	// HoldLateUndos leaves all late undos to an operator. An undo (see job.Undo) is late if the id of its workflow has a later job that
+	// has not waited for it. By default a late undo runs if its record has a token and, outside that, does not contain the workflow's
+	// id, and any other is held. Set this option if an undo has a token, and yet finds its effect by something else, such as a number.
 	//
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
 	// the filter has its Offset, its ErrorKind or that text as Error, so retrying all dead jobs does not.
 	// Several run in no fixed order. Jobs.Cancel and KeepDead dismiss it.
-	//
-	// If the queue cannot tell what became of a cancelled parent's id, the child's undos count as late. That is so if the parent has
-	// left the history, or was a child itself.
 	HoldLateUndos bool
 
 	// MaxOpenJobs makes the queue full while it has that many jobs that are neither finished nor dead, also scheduled and suspended
