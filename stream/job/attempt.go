@@ -43,7 +43,7 @@ type attempt struct {
 		heldBack    *call         // the first call that has waited for noneRuns, or nil
 		pausedSteps []*call       // the steps in which a call has to wait; see call.outerStep
 
-		shielded map[*call]<-chan struct{} // the running steps with a shield; each channel is closed when that step's context ends
+		shielded map[*try]<-chan struct{} // the running steps with a shield; each channel is closed when that step's context ends
 		undos    undoMarks
 
 		hasWarnedOfLimits bool

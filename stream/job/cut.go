@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -63,14 +62,14 @@ func (t *try) shield(ctx context.Context) (_ context.Context, end func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.shielded == nil {
-		t.mu.shielded = map[*call]<-chan struct{}{}
+		t.mu.shielded = map[*try]<-chan struct{}{}
 	}
-	t.mu.shielded[t.call] = scope.Done()
+	t.mu.shielded[t] = scope.Done()
 	return context.WithValue(scope, shieldKey{}, scope), func() {
 		cancel()
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		delete(t.mu.shielded, t.call)
+		delete(t.mu.shielded, t)
 	}
 }
 
@@ -101,16 +100,22 @@ func ignoresLostLease(ctx context.Context, err error) bool {
 }
 
 // awaitShieldedSteps waits for the shielded steps that are running. That keeps the job's lease if the handler has returned or panicked
-// without waiting for its goroutines.
+// without waiting for its goroutines. Nothing may ever cancel such a step, so only one with Retry.RunToEnd gets more than DrainTimeout.
 func (a *attempt) awaitShieldedSteps() {
 	a.mu.Lock()
-	var running []<-chan struct{}
-	if len(a.mu.shielded) > 0 {
-		running = slices.Collect(maps.Values(a.mu.shielded))
-	}
+	running := maps.Clone(a.mu.shielded)
 	a.mu.Unlock()
-	for _, done := range running {
-		<-done
+	if len(running) == 0 {
+		return
+	}
+	grace, cancel := context.WithTimeout(context.Background(), a.queue.config.DrainTimeout)
+	defer cancel()
+	for step, done := range running {
+		if step.retry.RunToEnd {
+			<-done
+		} else {
+			_ = chans.Await(grace, done) // after that, it is left behind like any other step
+		}
 	}
 }
 

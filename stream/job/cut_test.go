@@ -161,6 +161,25 @@ func TestWhenAStepSeesACancel(t *testing.T) {
 	}
 }
 
+// The handler ends while its step still runs, and nothing cancels that step.
+func TestJobEndsWithoutTheStepThatItsHandlerLeavesBehind(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.runTrip(func(ctx ctxType) error {
+			if err := r.undo(ctx, "release", "release"); err != nil {
+				return err
+			}
+			go func() { _ = r.branch("watch", job.Retry{}, takes(time.Minute))(ctx) }()
+			time.Sleep(time.Second)
+			return job.Abort(errBroken)
+		})
+		kit.Advance(25 * time.Second)
+		r.wantEvents("watch")
+		kit.Advance(10 * time.Second)
+		r.wantEvents("watch <release release>")
+		kit.Advance(time.Minute)
+	})
+}
+
 // The queue refuses the notes of the calls inside the step, and the cancel also cuts a step beside it.
 func TestStepThatRunsToItsEndOutlastsItsOwnCalls(t *testing.T) {
 	withRig(t, bookings, func(r *rig) {
