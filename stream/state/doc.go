@@ -30,9 +30,10 @@
 // and adds one looks like a rename, whose field would read as zero. So while there are values, Run refuses such a type for a window, a
 // timer or a join that it handles, and any other use fails with stream.ErrInvalidConfig. These changes pass:
 //
-//   - The field keeps its old name in its json tag, or the type has an UnmarshalJSON.
-//   - One deploy adds fields, and another drops fields. The first counts once a handler, or an Update that writes, has used the type.
-//   - [Import] replaces the values. It stores no names, so the next type is adopted.
+//   - The field keeps its old name in its json tag, or the type has an UnmarshalJSON that reads the old name.
+//   - You rename the field in an export, and [Import] that. An import stores no names, so the next type is adopted.
+//   - One deploy adds fields, and another drops fields. That moves no value from one field to the other. A table has seen the first
+//     deploy once a handler, or an Update that writes, has used its type.
 //
 // # Time
 //

@@ -43,7 +43,8 @@ func CheckFields(data []byte, t reflect.Type) error {
 	pruned, marshalErr := json.Marshal(stored)
 	err = cmp.Or(marshalErr, DecodeStrictly(pruned, reflect.New(t).Interface()))
 	if err != nil && len(absent) > 0 && strings.Contains(err.Error(), "unknown") {
-		return fmt.Errorf("%w, which looks renamed, since %s is not stored; keep the old name in the field's json tag", err, quote(absent))
+		return fmt.Errorf("%w, which looks renamed, since %s is not stored; keep the old name in the field's json tag, or if both "+
+			"forms are stored, give the type an UnmarshalJSON that reads both", err, quote(absent))
 	}
 	return err
 }

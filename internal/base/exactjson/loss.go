@@ -57,6 +57,12 @@ func (w valueWalk) checkDynamic(value any) error {
 				return err
 			}
 		}
+	case error:
+		if err := w.check(reflect.ValueOf(value)); errors.Is(err, ErrDroppedField) {
+			return fmt.Errorf("%w: it drops fields of the error %T; keep the error's text in a string", ErrDroppedField, value)
+		} else if err != nil {
+			return err
+		}
 	default:
 		return w.check(reflect.ValueOf(value))
 	}

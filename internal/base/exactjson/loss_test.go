@@ -56,7 +56,7 @@ func TestMarshalChecksTextAndInterfaces(t *testing.T) {
 
 		{map[string]any{"a": []any{partial{Count: 1}}}, none},
 		{map[string]any{"a": []any{partial{sum: 1}}}, "field sum "},
-		{struct{ Err error }{errors.New("lost")}, "field s of errors.errorString"},
+		{struct{ Err error }{errors.New("lost")}, "keep the error's text"},
 		{&struct {
 			N     big.Int
 			Extra any

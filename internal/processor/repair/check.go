@@ -56,7 +56,7 @@ func (im *importer) checkRecomputable(ctx context.Context) error {
 	}
 	var questions []string
 	if names := im.file.undecided; len(names) > 0 {
-		questions = append(questions, fmt.Sprintf("say what becomes of %q: name those that Update writes in --keep (Keep), since no "+
+		questions = append(questions, fmt.Sprintf("say what becomes of %q: name those that only Update writes in --keep (Keep), since no "+
 			"input brings them back, and those that the handlers compute in --drop (Drop)", names))
 	}
 	if !im.options.AllowReturned && im.hasHadDeadLetters(ctx) {

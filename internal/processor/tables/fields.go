@@ -38,8 +38,9 @@ func (r *Reading) Fits(kind form.Kind, name string, names exactjson.Names) bool 
 	}
 	c := collection{kind, name}
 	if rename := names.CheckRename(stored); rename != nil && r.hasEntries(c) {
-		r.Fail(fmt.Errorf("%w: the type of %s %w, which would read as zero; keep the old name in the field's json tag, or else add the "+
-			"new field in one deploy and drop the old one in the next", fault.ErrRenamedField, c, rename))
+		r.Fail(fmt.Errorf("%w: the type of %s %w, which would read as zero; keep the old name in the field's json tag; to rename the "+
+			"stored field instead, %s; if the fields are unrelated, keep the old one until a handler has used the type with both",
+			fault.ErrRenamedField, c, rename, r.schema.Advice.Edit()))
 	}
 	if r.err == nil && r.work != nil && !r.isUnguarded[c] {
 		r.adopt(c, names)
