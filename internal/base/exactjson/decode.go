@@ -2,17 +2,47 @@ package exactjson
 
 import (
 	"bytes"
+	"encoding"
 	"encoding/json"
 	"errors"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // DecodesItself reports whether JSON leaves the decoding of a type to a method of its pointer.
 func DecodesItself(t reflect.Type) bool {
 	u := use{t, true}
 	return u.implements(reflect.TypeFor[json.Unmarshaler]()) || u.implements(jsonUnmarshalerFrom)
+}
+
+// hasDecoder is DecodesItself, and also true for a type that JSON reads from text.
+func hasDecoder(t reflect.Type) bool {
+	return DecodesItself(t) || use{t, true}.implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+var interfaceFillers sync.Map
+
+// fillsInterface reports whether JSON can put a value into an interface when it decodes a type. Unlike contentOf, it looks behind
+// marshalers, which have no part in decoding.
+func fillsInterface(t reflect.Type) bool {
+	return cached(&interfaceFillers, t, func(t reflect.Type) bool { return reachesInterface(t, map[reflect.Type]bool{}) })
+}
+
+func reachesInterface(t reflect.Type, isSeen map[reflect.Type]bool) bool {
+	if isSeen[t] || hasDecoder(t) {
+		return false
+	}
+	isSeen[t] = true
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return reachesInterface(t.Elem(), isSeen)
+	case reflect.Struct:
+		return slices.ContainsFunc(fieldsOf(t), func(f field) bool { return reachesInterface(f.of, isSeen) })
+	}
+	return t.Kind() == reflect.Interface
 }
 
 // Unmarshal is json.Unmarshal into a zero value, except that an interface gets an integer beyond ±2⁵³ as an int64, or as a json.Number if
@@ -31,7 +61,7 @@ func Unmarshal(data []byte, pointer any) error {
 // mayRound reports whether json.Unmarshal could put an integer into an interface that a float64 does not hold.
 func mayRound(data []byte, pointer any) bool {
 	const shortest = len("9007199254740993")
-	if !contentOf(reflect.TypeOf(pointer)).hasInterface {
+	if !fillsInterface(reflect.TypeOf(pointer)) {
 		return false
 	}
 	digits := 0
@@ -49,7 +79,7 @@ func mayRound(data []byte, pointer any) bool {
 
 // convertNumbers replaces each json.Number that a decoder has put into an interface of a value.
 func convertNumbers(v reflect.Value) {
-	if !v.IsValid() || !contentOf(v.Type()).hasInterface || DecodesItself(v.Type()) {
+	if !v.IsValid() || !fillsInterface(v.Type()) {
 		return
 	}
 	switch v.Kind() {

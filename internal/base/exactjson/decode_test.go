@@ -38,6 +38,29 @@ func TestUnmarshalKeepsLargeIntegers(t *testing.T) {
 	}
 }
 
+// labelled only encodes itself, so JSON decodes it like any other struct.
+type labelled struct{ Tags map[string]any }
+
+func (l labelled) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]any{"Tags": l.Tags, "Label": "a"})
+}
+
+// A marshaler does not change how the numbers of its type are decoded.
+func TestUnmarshalIgnoresMarshalers(t *testing.T) {
+	type order struct {
+		Note any
+		Item labelled
+	}
+	item := labelled{map[string]any{"id": int64(1<<53 + 1), "count": 2.0}}
+	for _, want := range []any{&item, &order{Item: item}} {
+		data, _ := Marshal(want)
+		got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
+		if err := Unmarshal(data, got); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s gives %#v, %v", data, got, err)
+		}
+	}
+}
+
 // rounded returns decoded JSON with each number as a float64.
 func rounded(value any) (result any, _ error) {
 	data, err := json.Marshal(value)

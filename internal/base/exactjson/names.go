@@ -1,7 +1,6 @@
 package exactjson
 
 import (
-	"encoding"
 	"fmt"
 	"maps"
 	"reflect"
@@ -42,7 +41,7 @@ type nameWalk struct {
 }
 
 func (w nameWalk) add(e enclosed) {
-	if w.isSeen[e] || DecodesItself(e.of) || (use{e.of, true}).implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+	if w.isSeen[e] || hasDecoder(e.of) {
 		return
 	}
 	w.isSeen[e] = true
