@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,4 +54,32 @@ func waitAfterARestore(t *testing.T, role, method string) {
 		kit.Check(r, in.CatchUp(r.Context()))
 	}
 	in.wantSums("a:3")
+}
+
+// The record of a producer whose clock is fast looks like one after a restore. A busy processor does not keep its Wait until that time.
+func TestWaitForARecordFromAFastClock(t *testing.T) {
+	t.Parallel()
+	inBubble(t, true, func(r *rig) {
+		in := r.start(summing)
+		kit.Check(r, in.Wait(r.Context(), r.send("a", 1)))
+		for _, kind := range []string{"Metadata", "ListOffsets", "Fetch"} {
+			r.broker.Delay(r, streamtest.Match{Kind: kind}, 20*time.Millisecond)
+		}
+		var traffic sync.WaitGroup
+		defer traffic.Wait()
+		traffic.Go(func() {
+			for range 100 {
+				r.send("b", 1)
+				time.Sleep(50 * time.Millisecond)
+			}
+		})
+
+		began := time.Now()
+		ahead := eventRecord("a", 2, time.Time{})
+		ahead.Timestamp = began.Add(time.Minute)
+		kit.Check(r, in.Wait(r.Context(), r.sendTo(nil, 0, ahead)))
+		if waited := time.Since(began); waited > 2*time.Second {
+			r.Errorf("Wait has taken %v", waited)
+		}
+	})
 }

@@ -80,6 +80,7 @@ func (t *Task) AwaitRecord(ctx context.Context, receipt stream.Receipt) error {
 	t.Writer.BeginWait()
 	defer t.Writer.EndWait()
 	tp := stream.TopicPartition{Topic: receipt.Topic, Partition: receipt.Partition}
+	isPresent := false // the state is known to be one that the log has
 	for failures := 1; ; failures++ {
 		var shown follower.Status
 		isHandled := false
@@ -94,7 +95,7 @@ func (t *Task) AwaitRecord(ctx context.Context, receipt stream.Receipt) error {
 			return err
 		case !isHandled:
 			return fault.ErrDrained
-		case form.Millis(receipt.Timestamp) <= shown.ShownAt:
+		case isPresent, form.Millis(receipt.Timestamp) <= shown.ShownAt:
 			return nil
 		}
 
@@ -103,6 +104,7 @@ func (t *Task) AwaitRecord(ctx context.Context, receipt stream.Receipt) error {
 		if isLatest || (err != nil && !fault.IsOutage(err)) {
 			return err
 		}
+		isPresent = err == nil // a busy processor would be a checkpoint further at each look
 		if err != nil && !chans.Sleep(ctx, instance.RetryBackoff.After(failures)) {
 			return fmt.Errorf("%w: %v", ctx.Err(), err)
 		}
