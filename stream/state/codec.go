@@ -54,12 +54,12 @@ func (s store[V]) fields() exactjson.Names {
 	return exactjson.NamesOf(reflect.TypeFor[V]())
 }
 
-// fits reports whether V may read and write the stored values. If not, it fails the view or the call. A number or a string has no
+// fits reports whether V may read or write the stored values. If not, it fails the view or the call. A number or a string has no
 // fields, and costs nothing here.
-func (s store[V]) fits(r *tables.Reading) bool {
+func (s store[V]) fits(r *tables.Reading, isWrite bool) bool {
 	kind := reflect.TypeFor[V]().Kind()
 	isScalar := kind <= reflect.Float64 || kind == reflect.String
-	return isScalar || s.kind == 0 || !isJSON(s.codec) || r.Fits(s.kind, s.collection, s.fields())
+	return isScalar || s.kind == 0 || !isJSON(s.codec) || r.Fits(s.kind, s.collection, s.fields(), isWrite)
 }
 
 // marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
@@ -79,7 +79,7 @@ func marshal[V any](codec stream.Codec[V], dst []byte, value V) (encoded []byte,
 
 // encode returns bytes that are valid until the next encode. If the value does not encode, it fails c and returns false.
 func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
-	if !s.fits(&c.Reading) {
+	if !s.fits(&c.Reading, true) {
 		return nil, false
 	}
 	encoded, err := marshal(s.codec, c.Scratch(), value)
@@ -94,7 +94,7 @@ func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
 
 // decode returns a stored value. If the value does not decode, it fails the view or the call, and returns false.
 func (s store[V]) decode(r *tables.Reading, key string, encoded []byte) (V, bool) {
-	if !s.fits(r) {
+	if !s.fits(r, false) {
 		return *new(V), false
 	}
 	defer r.FailIfDecodingPanics(s.noun, s.name, key)

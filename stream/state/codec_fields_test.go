@@ -163,6 +163,21 @@ func TestChangesInSeparateDeploysPass(t *testing.T) {
 	}
 }
 
+// A type that reads only some fields does not hide those that the program writes.
+func TestNarrowReadKeepsTheNames(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.deploy(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				accountsOf[withTotal]().Put(tx, e.Key, withTotal{1, 500})
+				accountsOf[withNone]().Get(tx, e.Key)
+				return nil
+			})
+		}, 0)
+		_, err := accountIn[withSum](r.start(summing))
+		kit.Says(r, err, stream.ErrInvalidConfig, renamed)
+	})
+}
+
 // One Update can rewrite a table with another type. If it fails, the table keeps its names.
 func TestUpdateThatReplacesAllValuesPasses(t *testing.T) {
 	onEngine(t, func(r *rig) {

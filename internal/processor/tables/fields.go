@@ -26,23 +26,28 @@ func (c collection) String() string {
 	return describe(c.kind, c.name)
 }
 
-// Fits reports whether a type with these field names may read and write a collection. If not, it fails the view or the call. In a call,
-// the names of a type that fits become those of the collection.
-func (r *Reading) Fits(kind form.Kind, name string, names exactjson.Names) bool {
+// Fits reports whether a type with these field names may read or write a collection. If not, it fails the view or the call.
+//
+// In a call, the names of a type that fits become those of the collection. A type that only reads may leave out fields that the program
+// still writes, so it counts only until the first write.
+func (r *Reading) Fits(kind form.Kind, name string, names exactjson.Names, isWrite bool) bool {
 	if r.isEnded { // the read or the write reports that
 		return true
 	}
+	c := collection{kind, name}
 	stored := r.fields.Of(kind, name)
+	if isWrite && names != "" && !r.isUnguarded[c] {
+		r.isWritten[c] = true
+	}
 	if names == stored {
 		return true
 	}
-	c := collection{kind, name}
 	if rename := names.CheckRename(stored); rename != nil && r.hasEntries(c) {
 		r.Fail(fmt.Errorf("%w: the type of %s %w, which would read as zero; keep the old name in the field's json tag; to rename the "+
 			"stored field instead, %s; if the fields are unrelated, keep the old one until a handler has used the type with both",
 			fault.ErrRenamedField, c, rename, r.schema.Advice.Edit()))
 	}
-	if r.err == nil && r.work != nil && !r.isUnguarded[c] {
+	if r.err == nil && r.work != nil && !r.isUnguarded[c] && (isWrite || !r.isWritten[c]) {
 		r.adopt(c, names)
 	}
 	return r.err == nil
@@ -70,7 +75,7 @@ func (r *Reading) adopt(c collection, names exactjson.Names) {
 func (s *State) checkFields() error {
 	r := Reading{source: &s.source}
 	for _, h := range s.schema.Handled {
-		r.Fits(h.Kind, h.Name, h.Fields)
+		r.Fits(h.Kind, h.Name, h.Fields, false)
 	}
 	return r.err
 }

@@ -28,6 +28,7 @@ type source struct {
 	// These are nil in a view.
 	work        *workspace
 	windows     map[string]*windowKind // by name
+	isWritten   map[collection]bool    // by a type with fields
 	isUnguarded map[collection]bool    // its field names do not fit into the checkpoint
 }
 

@@ -30,7 +30,7 @@ func New(schema *Schema, c cache.Cache, digest form.Digest, fields form.Fields) 
 	s := &State{
 		source: source{
 			schema: schema, state: work, fields: fields, work: work, windows: map[string]*windowKind{},
-			isUnguarded: map[collection]bool{},
+			isWritten: map[collection]bool{}, isUnguarded: map[collection]bool{},
 		},
 		scratch: make([]byte, 0, 1024), isGrowing: map[string]bool{}, nextClosing: form.None,
 	}
