@@ -44,7 +44,8 @@
 // milliseconds.
 //
 // A tombstone has no time, and does not move the clock. It keeps its order in its partition, but not always against timers and other
-// partitions. The same goes for a record whose Input.Time is zero, once its partition has had a record with a time.
+// partitions. The same goes for a record whose Input.Time is zero, once its partition has had a record with a time. In an input without
+// Time, tombstones go by their Timestamps until their partition has had a value, so that an input of mere keys has a clock.
 //
 // [Input.MaxDelay] holds the clock for a source that lags, and [Processor.Drain] closes the last windows of a file. See [the guide to time].
 //

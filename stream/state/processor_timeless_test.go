@@ -227,3 +227,33 @@ func TestNoImportWait(t *testing.T) {
 		})
 	}
 }
+
+// Records that have only keys move the clock of an input without Time. Behind a value, even after a restart, a tombstone does not.
+func TestInputOfMereKeysHasAClock(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Idle = -1
+		counting := func(p *state.Processor) {
+			state.Input[event]{Topic: events.Topic}.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				minutely.Add(tx, e.Key, e.Time, func(n *int64) { *n++ })
+				return nil
+			})
+			minutely.Handle(p, printWindow)
+		}
+		sendAfterAMinute := func(value []byte) {
+			kit.Advance(time.Minute)
+			streamtest.ProduceRecords(r, r.eng, events.Topic, stream.Record{Key: []byte("a"), Value: value})
+			r.settle()
+		}
+		p := r.start(counting)
+		for range 3 {
+			sendAfterAMinute(nil)
+		}
+		kit.Eq(r, "closed windows", len(r.read(out.Topic)), 2)
+
+		sendAfterAMinute([]byte("{}"))
+		p.stop()
+		r.start(counting)
+		sendAfterAMinute(nil)
+		kit.Eq(r, "closed windows", len(r.read(out.Topic)), 3)
+	})
+}

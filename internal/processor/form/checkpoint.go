@@ -262,7 +262,8 @@ type Position struct {
 	TopicID string `json:"topic_id"`
 	// Newest is the latest time of a record that was handled, or 0 if none is known.
 	Newest int64 `json:"newest,omitzero"`
-	// HasTimes says that a record whose Input.Time was not zero has been handled. A stored position may lack it.
+	// HasTimes says that a record whose Input.Time was not zero has been handled, or without an Input.Time, a record with a value. A
+	// stored position may lack it.
 	HasTimes bool `json:"has_times,omitzero"`
 }
 

@@ -28,6 +28,7 @@ type partition struct {
 	fetched     int64   // the consumer's position, as far as it is known
 	growth      growth
 	isPaused    bool
+	hasValues   bool // a record with a value has been fetched in this term
 
 	// goal is the end that it is being read to. goalSince is zero if there is none.
 	goal       watermark.Stamp
@@ -71,11 +72,14 @@ func newInputs(h *host, clock *watermark.Clock, partitions []*partition) *inputs
 
 // add lets a record wait in its partition.
 func (in *inputs) add(r *record, wall int64) {
-	r.merged.IsTimeless = r.Value == nil && !sabotage.On(sabotage.TimelessMovesClock)
+	p := r.partition
+	p.hasValues = p.hasValues || r.Value != nil
+	// Without Input.Time, an input of mere keys, such as heartbeats, has nothing else to move the clock.
+	hasOtherTimes := p.input.HasTime || p.hasValues || p.position.HasTimes
+	r.merged.IsTimeless = r.Value == nil && hasOtherTimes && !sabotage.On(sabotage.TimelessMovesClock)
 	if r.merged.IsTimeless && r.checkPlace(in.host) != nil { // decode finds the flaw, and skips timeless records
 		r.merged.IsTimeless = false
 	}
-	p := r.partition
 	r.merged.SeenAt = p.growth.seenAt(r.Offset, wall)
 	p.bytes += r.size()
 	in.bytes += r.size()
@@ -113,7 +117,7 @@ func (in *inputs) take(wall int64, isDeadLetter bool) {
 	if p.merged.Newest != form.None {
 		p.position.Newest = p.merged.Newest
 	}
-	if r.hasOwnTime {
+	if r.hasOwnTime || (!p.input.HasTime && r.Value != nil) {
 		p.position.HasTimes = true
 	}
 	p.bytes -= r.size()
