@@ -17,3 +17,11 @@ func TestFieldsOfAStoredCheckpoint(t *testing.T) {
 	kit.Eq(t, "timer", c.Fields.Of(form.KindTimer, "\xff"), "Total")
 	kit.Eq(t, "window", c.Fields.Of(form.KindWindow, "accounts"), "")
 }
+
+// These are stored forms too.
+func TestTimesOfAStoredState(t *testing.T) {
+	c := kit.Must(form.ParseCheckpoint([]byte(`{"format":1,"clock":{"now":5,"last_record":9,"last_timestamp":7}}`)))(t)
+	kit.Eq(t, "last timestamp", c.Clock.LastTimestamp, 7)
+	p := kit.Must(form.ParsePosition([]byte(`{"offset":3,"topic_id":"01","newest":5,"has_times":true}`)))(t)
+	kit.Eq(t, "has times", p.HasTimes, true)
+}

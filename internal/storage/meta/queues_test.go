@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
@@ -19,6 +20,15 @@ func TestQueueFormat(t *testing.T) {
 	kit.Eq(t, "key", fmt.Sprintf("%x", p.runKey("q", 3)), fmt.Sprintf("09%032x%08x0171%016x", 1, 2, 3))
 	kit.Eq(t, "run", fmt.Sprintf("%x", r.encode()), fmt.Sprintf("%016x0401%08x%016x%016x72", 5, 6, 7, 8))
 	kit.Eq(t, "floor", fmt.Sprintf("%x", QueueFloor{Offset: 1, Cleaned: 2}.encode()), fmt.Sprintf("%016x%016x", 1, 2))
+}
+
+// This is a stored form.
+func TestStoredSettingsOfWorkersThatDiffer(t *testing.T) {
+	const stored = `{"maxAttempts":10,"leaseNs":30000000000,"topics":["mails"],"hasWorkers":true,"shortensAtMs":1700000600000}`
+	var q Queue
+	kit.Check(t, json.Unmarshal([]byte(stored), &q))
+	kit.Eq(t, "has workers", q.HasWorkers, true)
+	kit.Eq(t, "shortens at", q.ShortensAt, 1700000600000)
 }
 
 // The state of a queue and a transaction's decision in one batch survive a power cut together or not at all.
