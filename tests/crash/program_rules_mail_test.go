@@ -56,7 +56,7 @@ func (o *flowOracle) mayHaveID(j *flowJob, since int) bool {
 
 // mayDropMail reports whether a job may have ended without a successor since a moment.
 func (o *flowOracle) mayDropMail(j *flowJob, since int) bool {
-	isCancel := func(stop *flowOrder) bool { return stop.verb != orderReplace }
+	isCancel := func(stop *flowOrder) bool { return stop.verb != orderReplace || stop.id != j.id } // a replacement cancels descendants
 	mayBeLast := j.nextRound == nil && o.events[j].has(finishBegins) || slices.ContainsFunc(o.stopsOf(j), isCancel) || o.mayBeDisplaced(j)
 	return mayBeLast && o.mayHaveID(j, since)
 }

@@ -317,6 +317,13 @@ func (op *flowOperator) cancel(verb orderVerb, filter stream.JobFilter) {
 	})
 }
 
+func (op *flowOperator) cancelUndo(undo listedJob) {
+	filter := stream.JobFilter{Topic: undo.Topic, Partition: &undo.Partition, Offset: &undo.Offset}
+	op.order(&flowOrder{verb: orderCancel, kind: undoKind, job: undo.plan}, func(ctx context.Context, q *job.Queue) error {
+		return cancelJobs(ctx, q.Jobs(), orderCancel, filter)
+	})
+}
+
 func cancelJobs(ctx context.Context, jobs *stream.Jobs, verb orderVerb, filter stream.JobFilter) error {
 	cancel := jobs.Cancel
 	if verb == orderCancelTree {
@@ -458,8 +465,12 @@ func (op *flowOperator) settle() {
 		open := op.list(openStates...)
 		var deadUndos []*flowJob
 		for _, listed := range op.listInFull(stream.JobDead) {
-			if listed.plan.kind == undoKind && !isHeld(listed.Job) {
-				deadUndos = append(deadUndos, listed.plan)
+			if listed.plan.kind != undoKind || isHeld(listed.Job) {
+				continue
+			}
+			deadUndos = append(deadUndos, listed.plan)
+			if listed.HasLaterSuccess { // the retry below leaves it dead
+				op.cancelUndo(listed)
 			}
 		}
 		isAnyRunning := false // no list has a cancelled job, but undos wait for its handler
