@@ -133,7 +133,7 @@ func TestMarshalNamesTheDroppedField(t *testing.T) {
 			A int `json:"B"`
 			B int
 		}{B: 1}, "field B "},
-		{&opaqueMessage{hiddenName: "a"}, "field hiddenName "},
+		{&opaqueMessage{sizeCache: 3, hiddenName: "a"}, "field hiddenName "},
 		{struct{ sizeCache int }{1}, "field sizeCache "},
 		{&rule{Pattern: "a", hits: 1}, "field hits "},
 	} {
