@@ -246,7 +246,8 @@ func TestHistoryOutlastsKeepersThatLackIt(t *testing.T) {
 
 		fourth := r.open(stream.QueueConfig{KeepFinished: 5 * time.Second})
 		r.ok(third.Close())
-		time.Sleep(time.Minute)
+		time.Sleep(12 * time.Minute) // the history shortens ten minutes after its worker has gone
+
 		for range 100 { // until a rewrite
 			r.produce(stream.Record{Topic: "jobs", Value: make([]byte, 5000)})
 			fourth.accept("#1")
