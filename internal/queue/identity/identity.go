@@ -95,7 +95,7 @@ func containsDigest(text []byte) bool {
 	return false
 }
 
-// withoutDigests returns a copy of a text in which each part that is a Digest and no longer has been overwritten with zeros.
+// withoutDigests returns a copy of a text in which zeros replace each part that has exactly the form and the length of a Digest.
 func withoutDigests(text []byte) []byte {
 	text = slices.Clone(text)
 	start := 0
