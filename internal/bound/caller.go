@@ -22,10 +22,12 @@ type Terms struct {
 	OwnTopics []string
 	// Patience limits the wait for room. With 0, only the context of the call does.
 	Patience time.Duration
+	// Turns, if not nil, learns of the producer's refusals, and lets its records pass when their turn has come.
+	Turns *Turns
 }
 
 // LoopPatience is the Patience of a loop that runs transactions. A transaction holds up the readers of its other topics while it waits,
-// so the loop soon aborts it, and tries again.
+// so the loop soon aborts it, and waits for its turn outside of a transaction.
 const LoopPatience = 5 * time.Second
 
 type termsKey struct{}
@@ -62,9 +64,15 @@ func (c *Caller) Init(ctx context.Context, failsAtOnce bool, mustNotWait func() 
 	c.flush = flush
 }
 
-// IsExempt reports whether a record is work that was accepted before, and so must pass any bound. ctx is that of its call.
+// IsExempt reports whether a record must pass any bound, because it is work that was accepted before, or its turn has come. ctx is that
+// of its call.
 func (c *Caller) IsExempt(ctx context.Context, topic string) bool {
-	return c.terms.IsExempt || slices.Contains(c.terms.OwnTopics, topic) || client.IsOfHandler(ctx)
+	return c.terms.IsExempt || slices.Contains(c.terms.OwnTopics, topic) || client.IsOfHandler(ctx) || c.terms.Turns.lets(topic)
+}
+
+// NoteRefusal tells Terms.Turns that a server has refused a record. ask is Set.AskForTurn at the server's gates of the partition.
+func (c *Caller) NoteRefusal(tp kafka.TopicPartition, ask func(context.Context, PlaceID) error) {
+	c.terms.Turns.noteRefusal(tp.Topic, line{partition: tp.Partition}, ask)
 }
 
 // MayWait reports whether a record that has waited so long for room may wait longer.
@@ -138,7 +146,7 @@ func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load,
 	if c.IsExempt(ctx, topic) {
 		return gates.Force(load), nil, nil
 	}
-	return gates.pass(load, func(g *Gate, amount int64) error {
+	t, refuser, err := gates.pass(load, func(g *Gate, amount int64) error {
 		if scope != nil && scope.hasPassedQueue(g.config.Queue) { // by another of its topics
 			g.admitted.Add(amount)
 			return nil
@@ -149,6 +157,10 @@ func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load,
 		}
 		return c.wait(ctx, g, amount)
 	})
+	if refuser != nil && c.terms.Turns != nil {
+		c.terms.Turns.noteRefusal(topic, line{gates: gates}, gates.AskForTurn)
+	}
+	return t, refuser, err
 }
 
 // wait waits at a gate until there is room, ctx or the producer's patience ends, or Interrupt is called.

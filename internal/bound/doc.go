@@ -1,9 +1,11 @@
 // Package bound lets a topic or a queue say that it is full. It knows neither: each has a Gate, with a function that measures how much
 // more fits.
 //
-//	gate.go     the room of one bound, and the callers that wait for it
+//	gate.go     the room of one bound
+//	line.go     the calls that wait for it, and the places of producers that come back
 //	set.go      the gates that a record must pass, and its ticket
 //	caller.go   how a producer meets a bound: what is exempt, and how long it waits
+//	turns.go    how Runnel's own loops wait for room between their attempts
 //	scope.go    the records of a call or a transaction, which are checked once
 //	wire.go     what a server and the cluster's client tell each other
 //
@@ -15,6 +17,7 @@
 //
 //   - A bound is soft: while any room is left, a load of any size passes.
 //   - Callers that wait get room in the order of their arrival, and before any caller that has not waited.
+//   - A place gets its turn in that order too, but takes no room until its producer is back. So turns can exceed a bound.
 //   - A caller that waits measures again after each Gate.Changed, and after Reading.HoldsFor. So a missed call of Changed only delays it.
 //   - An exempt record neither waits nor measures.
 //   - A gate has no goroutine, and an unused gate has no timer.

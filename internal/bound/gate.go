@@ -3,10 +3,8 @@ package bound
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -63,18 +61,15 @@ type Gate struct {
 	measuring chans.Mutex
 	mu        struct {
 		sync.Mutex
-		full      kafka.FullError // of the last reading
-		waiters   []*waiter       // oldest first
-		expiry    *time.Timer     // of the last reading
-		fullSince time.Time       // zero if the last reading has found room
-		hasWarned bool            // since fullSince
+		full      kafka.FullError     // of the last reading
+		waiters   []*waiter           // the line, oldest first
+		places    map[PlaceID]*waiter // the places in the line, and those that have left it with a turn
+		turns     []*waiter           // the places whose turn has come within turnCountsFor
+		sweptAt   time.Time           // see dropLapsedPlaces
+		expiry    *time.Timer         // of the last reading
+		fullSince time.Time           // zero if the last reading has found room
+		hasWarned bool                // since fullSince
 	}
-}
-
-// waiter is a caller that waits for room.
-type waiter struct {
-	amount  int64
-	granted chan struct{}
 }
 
 // NewGate returns a gate that measures at its first use.
@@ -100,7 +95,7 @@ func (g *Gate) Outdate() {
 // Counts says how a bound has acted on producers.
 type Counts struct {
 	Refused int64 // records so far
-	Waiting int   // calls now
+	Waiting int   // calls now, and producers that keep asking for their turn
 }
 
 // Counts returns the gate's figures. g may be nil.
@@ -110,7 +105,7 @@ func (g *Gate) Counts() Counts {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return Counts{Refused: g.refused.Load(), Waiting: len(g.mu.waiters)}
+	return Counts{Refused: g.refused.Load(), Waiting: g.countWaiting()}
 }
 
 // CountRefused counts records that were refused on the gate's behalf.
@@ -194,10 +189,7 @@ func (g *Gate) measure(ctx context.Context, latecomer *waiter) (Reading, error) 
 	ceiling := settled + min(reading.Room, Unlimited)
 
 	g.mu.Lock()
-	for len(g.mu.waiters) > 0 && g.grant(g.mu.waiters[0], ceiling) {
-		g.mu.waiters[0] = nil
-		g.mu.waiters = g.mu.waiters[1:]
-	}
+	g.serveLine(ceiling)
 	if latecomer != nil {
 		g.grant(latecomer, ceiling)
 	}
@@ -213,14 +205,6 @@ func (g *Gate) measure(ctx context.Context, latecomer *waiter) (Reading, error) 
 		g.isUnchanged.Store(false)
 	}
 	return reading, nil
-}
-
-func (g *Gate) grant(w *waiter, ceiling int64) bool {
-	isGranted := g.takeBelow(ceiling, w.amount)
-	if isGranted {
-		close(w.granted)
-	}
-	return isGranted
 }
 
 // adopt makes a reading the current one until it expires. It reports whether the gate has just become stuck. mu is held.
@@ -248,53 +232,4 @@ func (g *Gate) adopt(reading Reading, ceiling int64) (isStuck bool) {
 func (g *Gate) expire() {
 	g.Outdate()
 	chans.Signal(g.news)
-}
-
-// wait lets an amount pass as soon as there is room. If ctx ends first, it returns a *kafka.FullError, and the caller adds why.
-func (g *Gate) wait(ctx context.Context, amount int64) error {
-	w := &waiter{amount: amount, granted: make(chan struct{})}
-	g.mu.Lock()
-	g.mu.waiters = append(g.mu.waiters, w)
-	g.mu.Unlock()
-
-	for {
-		if err := g.serveWaiters(ctx); err != nil && ctx.Err() == nil {
-			return g.leave(w, err)
-		}
-		select {
-		case <-w.granted:
-			return nil
-		case <-ctx.Done():
-			return g.leave(w, g.fullError())
-		case <-g.news:
-		}
-	}
-}
-
-// serveWaiters measures, unless nothing has changed since a reading without room.
-func (g *Gate) serveWaiters(ctx context.Context) error {
-	if err := g.measuring.LockWithin(ctx); err != nil {
-		return err
-	}
-	defer g.measuring.Unlock()
-	if g.isUnchanged.Load() {
-		return nil
-	}
-	if _, err := g.measure(ctx, nil); err != nil {
-		return fmt.Errorf("cannot tell whether there is room: %w", err)
-	}
-	return nil
-}
-
-// leave takes a waiter out of the line and returns err. If the waiter has got its room meanwhile, it returns nil.
-func (g *Gate) leave(w *waiter, err error) error {
-	chans.Signal(g.news) // this waiter may have taken the news without measuring
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	i := slices.Index(g.mu.waiters, w)
-	if i < 0 {
-		return nil
-	}
-	g.mu.waiters = slices.Delete(g.mu.waiters, i, i+1)
-	return err
 }

@@ -63,8 +63,51 @@ func (s *Set) Try(ctx context.Context, load Load) (Ticket, error) {
 	return t, err
 }
 
-// pass takes a load through each gate with enter. After a refusal, which it counts, refuser is the gate that was full.
+// TryInLine is Try for a producer that will try again within a minute. A refusal gives it a place in the line, and once its turn has come,
+// its next load passes.
+func (s *Set) TryInLine(ctx context.Context, load Load, id PlaceID) (Ticket, error) {
+	t, refuser, err := s.enterInLine(ctx, load, id)
+	if refuser != nil {
+		refuser.CountRefused(load.Records)
+	}
+	return t, err
+}
+
+// AskForTurn is TryInLine without a record, and counts no refusal. After nil, the producer may take one load past the gates. s may be nil.
+func (s *Set) AskForTurn(ctx context.Context, id PlaceID) error {
+	if s == nil {
+		return nil
+	}
+	t, _, err := s.enterInLine(ctx, Load{Records: 1, Bytes: 1}, id)
+	t.Settle()
+	return err
+}
+
+// enterInLine keeps a turn at one gate until the others let the load pass too.
+func (s *Set) enterInLine(ctx context.Context, load Load, id PlaceID) (_ Ticket, refuser *Gate, _ error) {
+	for _, g := range s.gates {
+		g.renewPlace(id)
+	}
+	t, refuser, err := s.enterEach(load, func(g *Gate, amount int64) error { return g.tryInLine(ctx, amount, id) })
+	if err == nil {
+		for _, g := range s.gates {
+			g.leavePlace(id)
+		}
+	}
+	return t, refuser, err
+}
+
+// pass is enterEach, and counts a refusal.
 func (s *Set) pass(load Load, enter func(g *Gate, amount int64) error) (_ Ticket, refuser *Gate, _ error) {
+	t, refuser, err := s.enterEach(load, enter)
+	if refuser != nil {
+		refuser.CountRefused(load.Records)
+	}
+	return t, refuser, err
+}
+
+// enterEach takes a load through each gate with enter. After a refusal, refuser is the gate that was full.
+func (s *Set) enterEach(load Load, enter func(g *Gate, amount int64) error) (_ Ticket, refuser *Gate, _ error) {
 	for i, g := range s.gates {
 		err := enter(g, g.amountOf(load))
 		if err == nil {
@@ -72,7 +115,6 @@ func (s *Set) pass(load Load, enter func(g *Gate, amount int64) error) (_ Ticket
 		}
 		settle(s.gates[:i], load)
 		if errors.Is(err, kafka.ErrFull) {
-			g.CountRefused(load.Records)
 			refuser = g
 		}
 		return Ticket{}, refuser, err

@@ -1,6 +1,7 @@
 package bound
 
 import (
+	"encoding/binary"
 	"encoding/json"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -9,8 +10,9 @@ import (
 // Tag is the number of a tagged field at the partitions of Produce requests and responses. Kafka leaves such high numbers to others, and
 // a client skips a field that it does not know.
 //
-// In a response, the field has the result of EncodeRefusal. In a request it is empty, and says that the batch must pass the bounds. A
-// client sets it only after a refusal, so no other server gets it.
+// In a response, the field has the result of EncodeRefusal. In a request, an empty field says that the batch must pass the bounds. With
+// the result of EncodePlace, there is no batch, and the answer is that of Set.AskForTurn. A client sets the field only after a refusal, so
+// no other server gets it.
 const Tag = 0x524e
 
 // EncodeRefusal returns the value of Tag for a response.
@@ -26,4 +28,15 @@ func DecodeRefusal(encoded []byte) *kafka.FullError {
 		return nil
 	}
 	return &full
+}
+
+// EncodePlace returns the value of Tag with which a request asks for a turn.
+func EncodePlace(id PlaceID) []byte { return binary.BigEndian.AppendUint64(nil, uint64(id)) }
+
+// DecodePlace undoes EncodePlace. It returns 0 for any other length.
+func DecodePlace(encoded []byte) PlaceID {
+	if len(encoded) != 8 {
+		return 0
+	}
+	return PlaceID(binary.BigEndian.Uint64(encoded))
 }

@@ -1,0 +1,152 @@
+package bound
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// AskInterval is the longest that a loop should pause between two calls of Turns.Ask.
+const AskInterval = 500 * time.Millisecond
+
+var askBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: AskInterval}
+
+// Turns lets one of Runnel's own loops wait for room between its attempts, since it cannot wait long within one. It outlasts the loop's
+// transactions and producers, which get it in their Terms.
+//
+//  1. A bound refuses a record. Its topic is now among Refused.
+//  2. The loop calls Ask until that reports true. It writes nothing for that, and has a place in the line from the first call on.
+//  3. Its records for the topic now pass all bounds. It writes them, and calls Done.
+//
+// The zero value is ready, and safe for concurrent use.
+type Turns struct {
+	mu struct {
+		sync.Mutex
+		topics map[string]*refusedTopic
+	}
+}
+
+// refusedTopic is a topic in which the loop waits. A turn in one of its lines is enough, as a transaction is checked once for a topic.
+type refusedTopic struct {
+	asks    map[line]func(context.Context) error
+	hasTurn bool
+	isInUse bool // the last Ask has reported true
+}
+
+// line is where a record was refused: at gates in this process, or else in a partition of a server.
+type line struct {
+	gates     *Set
+	partition int32
+}
+
+func (t *Turns) noteRefusal(topic string, where line, ask func(context.Context, PlaceID) error) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.topics == nil {
+		t.mu.topics = map[string]*refusedTopic{}
+	}
+	if t.mu.topics[topic] == nil {
+		t.mu.topics[topic] = &refusedTopic{asks: map[line]func(context.Context) error{}}
+	}
+	if asks := t.mu.topics[topic].asks; asks[where] == nil {
+		id := NewPlaceID()
+		asks[where] = func(ctx context.Context) error { return ask(ctx, id) }
+	}
+}
+
+// lets reports whether records for a topic pass because of a turn. t may be nil.
+func (t *Turns) lets(topic string) bool {
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	refused := t.mu.topics[topic]
+	return refused != nil && refused.isInUse
+}
+
+// Refused returns the topics that have refused a record, and whose turn has not been used yet.
+func (t *Turns) Refused() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Sorted(maps.Keys(t.mu.topics))
+}
+
+// Ask reports whether the loop should now write to all of some topics. A turn in one of them keeps until the others have theirs, and
+// lets no record pass meanwhile. If a topic's bound cannot be asked, the loop should write too: that attempt meets the cause.
+func (t *Turns) Ask(ctx context.Context, topics ...string) bool {
+	mayWrite := true
+	for _, topic := range topics {
+		mayWrite = t.askIn(ctx, topic) && mayWrite
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, topic := range topics {
+		if refused := t.mu.topics[topic]; refused != nil {
+			refused.isInUse = mayWrite && refused.hasTurn
+		}
+	}
+	return mayWrite
+}
+
+// askIn reports whether the wait for one topic is over.
+func (t *Turns) askIn(ctx context.Context, topic string) bool {
+	t.mu.Lock()
+	refused := t.mu.topics[topic]
+	if refused == nil || refused.hasTurn {
+		t.mu.Unlock()
+		return true
+	}
+	asks := slices.Collect(maps.Values(refused.asks))
+	t.mu.Unlock()
+
+	for _, ask := range asks {
+		err := ask(ctx)
+		if errors.Is(err, kafka.ErrFull) || (err != nil && ctx.Err() != nil) {
+			continue
+		}
+		t.mu.Lock()
+		refused.hasTurn = err == nil
+		if err != nil {
+			delete(t.mu.topics, topic)
+		}
+		t.mu.Unlock()
+		return true
+	}
+	return false
+}
+
+// Await asks for all refused topics, until Ask reports true, a time has passed, or ctx ends.
+func (t *Turns) Await(ctx context.Context, limit time.Duration) bool {
+	end := time.Now().Add(limit)
+	for asks := 1; !t.Ask(ctx, t.Refused()...); asks++ {
+		left := time.Until(end)
+		if left <= 0 || !chans.Sleep(ctx, min(askBackoff.After(asks), left)) {
+			return false
+		}
+	}
+	return true
+}
+
+// Done ends the turns that Ask has reported.
+func (t *Turns) Done() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.mu.topics, func(_ string, refused *refusedTopic) bool { return refused.isInUse })
+}
+
+// Forget ends all turns and waits, when the refused records no longer need room.
+func (t *Turns) Forget() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.mu.topics)
+}
