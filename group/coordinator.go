@@ -54,10 +54,11 @@ type Coordinator struct {
 
 // registry holds the groups of a coordinator. All views that WithContext returns share it.
 type registry struct {
-	options   Options
-	largeFrom int         // largeGroup, except in tests
-	opening   atomic.Bool // set while New loads the groups
-	mu        struct {
+	options     Options
+	largeFrom   int         // largeGroup, except in tests
+	opening     atomic.Bool // set while New loads the groups
+	subscribers subscriberIndex
+	mu          struct {
 		sync.Mutex
 		groups map[string]*group // groups with members or with unsaved state
 		closed bool
@@ -73,6 +74,7 @@ func New(options Options) (*Coordinator, error) {
 
 	c := &Coordinator{registry: &registry{options: options, largeFrom: largeGroup}, ctx: context.Background()}
 	c.mu.groups = map[string]*group{}
+	c.subscribers.members = map[string]map[string]int{}
 	c.opening.Store(true)
 	defer c.opening.Store(false)
 

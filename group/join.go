@@ -218,6 +218,7 @@ func (g *group) updateMember(m *member, req *JoinRequest) {
 	m.rebalanceTimeout = req.RebalanceTimeout
 	m.sessionTimeout = req.SessionTimeout
 	m.protocols = req.Protocols
+	g.indexSubscription(m)
 }
 
 // rejoin handles a Join from an existing member.

@@ -86,7 +86,7 @@ func (g *group) migrateAssignments(revoking func(*member) []kafka.TopicPartition
 			m.namedTopics = sortedSet(subscription.Topics)
 			m.rack = subscription.Rack
 		}
-		m.resolve(g.options.Topics)
+		g.resolveInterest(m)
 		tps, _ := ParseAssignment(m.assignment)
 		ownAll(m, tps, false)
 		m.target = m.partitions(isOwned)

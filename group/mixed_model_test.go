@@ -275,6 +275,20 @@ func (h *mixedHistory) restartProcess() {
 	}
 }
 
+// checkSubscribers compares the index of subscribers with the members' subscriptions.
+func (h *mixedHistory) checkSubscribers(d Description) {
+	want := map[string]map[string]int{}
+	for _, m := range d.Members {
+		subscription, _ := ParseSubscription(m.Metadata)
+		for _, topic := range subscription.Topics {
+			want[topic] = map[string]int{groupName: want[topic][groupName] + 1}
+		}
+	}
+	h.c.subscribers.mu.Lock()
+	defer h.c.subscribers.mu.Unlock()
+	kit.Eq(h, "subscribers", h.c.subscribers.members, want)
+}
+
 // check delivers responses, and checks the readers of all partitions and the committers of one.
 func (h *mixedHistory) check() {
 	if h.Failed() {
@@ -285,6 +299,9 @@ func (h *mixedHistory) check() {
 		kit.Is(h, err, errMetaFailed)
 	}
 	h.noteChange(d)
+	if err == nil {
+		h.checkSubscribers(d)
+	}
 	for _, p := range h.peers {
 		if len(p.waits) > 0 {
 			h.request(p, "receives", p.receive)

@@ -93,6 +93,7 @@ type member struct {
 	rack       string
 	kind       kind
 	protocols  []Protocol // its assignors, preferred first; only those of a classic member have metadata
+	indexed    []string   // its topics in the subscriberIndex
 	joinedIn   int32      // see Coordinator.JoinedIn
 
 	rebalanceTimeout time.Duration
@@ -209,6 +210,7 @@ func (g *group) remove(m *member, err error) {
 	if i := slices.Index(g.members, m); i >= 0 {
 		g.members = slices.Delete(g.members, i, i+1)
 	}
+	g.setIndexed(m, nil)
 	delete(g.membersByID, m.id)
 	delete(g.staticMembers, m.instanceID)
 	if g.leader == m.id {

@@ -180,6 +180,7 @@ func (g *group) load(stored meta.Group) {
 			continue
 		}
 		g.add(m)
+		g.indexSubscription(m)
 		g.state = Stable
 		revoking[m] = storedMember.Revoking
 		if storedMember.Local {

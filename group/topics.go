@@ -79,7 +79,7 @@ func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(sl
 // onSubscribed starts a new group epoch if the topics of m or the group's assignor have changed.
 func (g *group) onSubscribed(m *member) {
 	g.markChanged(m)
-	topicsChanged := m.resolve(g.options.Topics)
+	topicsChanged := g.resolveInterest(m)
 	if topicsChanged || g.changesAssignor(m) {
 		g.outdateTarget()
 	}
@@ -139,7 +139,7 @@ func (g *group) refreshTopics() {
 
 	if changes != g.topicChanges { // a pattern may match other topics now
 		for _, m := range g.members {
-			if m.resolve(g.options.Topics) {
+			if g.resolveInterest(m) {
 				g.outdateTarget()
 			}
 		}

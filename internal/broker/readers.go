@@ -103,26 +103,13 @@ func (r Readers) slowestGroup(p *Partition) int64 {
 }
 
 // subscribers returns the groups of which a member subscribes to the topic.
-func (t *Topic) subscribers() (subscribed []string, err error) {
+func (t *Topic) subscribers() ([]string, error) {
 	b := t.b
 	if err := b.GroupAdmin.beginGroupRead(); err != nil {
 		return nil, err
 	}
 	defer b.endCall()
-	names, err := b.groups.Names()
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range names {
-		d, err := b.groups.Describe(name)
-		if err != nil {
-			return nil, err
-		}
-		if subscribedTopics(d)[t.Name()] {
-			subscribed = append(subscribed, name)
-		}
-	}
-	return subscribed, nil
+	return b.groups.Subscribers(t.Name())
 }
 
 // Of returns what each reader needs of a partition, starting with the reader that is furthest behind. The readers' progress may not be
