@@ -50,6 +50,7 @@ type consumer struct {
 	autoCommitting chan struct{} // semaphore: held by the running automatic commit
 	closing        chan struct{} // closed when Close begins
 	waiter         *broker.Waiter
+	topicWatch     broker.TopicWatch // of the subscribed or assigned topics
 	waitTimer      wheel.Timer
 	ended          chan struct{} // closed when Close has ended
 
@@ -81,7 +82,7 @@ type consumer struct {
 		closing        bool // Close has begun; polls fail
 		closed         bool
 		sub            subscription
-		changes        int64 // the broker's topic change counter at the last refreshAssignment
+		changes        int64 // of topicWatch, at the last refreshAssignment
 		member         membership
 		activity       pollActivity
 		inBody         bool                 // a loop body runs, and has not asked for the assignment
@@ -132,6 +133,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 		readsMarkers: e.o.ReadOnly && c.Isolation == ReadCommitted, forProcessor: client.ProcessorReaderOf(ctx).Name != "",
 		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
+	co.topicWatch.Waiter = co.waiter
 	co.waitTimer.Init(co.waiter.Wake)
 	co.pollTimer.Init(co.checkPollTimeout)
 	co.backoffTimer.Init(co.waiter.Wake)
@@ -285,6 +287,7 @@ func (c *consumer) leaveAndFree(pollEnded bool) {
 	c.mu.Lock()
 	defer c.unlockAndSendLeaves()
 	c.mu.closed = true
+	c.e.b.Catalog.Watch(&c.topicWatch, nil, nil)
 	c.e.b.Wheel().Cancel(&c.backoffTimer)
 	c.e.b.Wheel().Cancel(&c.commitTimer)
 	c.e.b.Wheel().Cancel(&c.bufferTimer)

@@ -58,6 +58,28 @@ func (c *consumer) checkCommitInterval() {
 	}
 }
 
+// noteRead counts the batches from pc.next up to an offset towards an early commit; c.mu is held.
+func (c *consumer) noteRead(pc *partitionConsumer, to int64, bytes int) {
+	if bound := pc.p.Topic().MaxBacklogBytes(); bound > 0 && c.autoCommitEnabled() {
+		pc.earlyCommit.NoteRead(pc.next, to, int64(bytes), bound)
+	}
+}
+
+// commitEarlyIfDue makes the automatic commit due if the records before the position, which are finished, take up too much of the topic's
+// bound; c.mu is held.
+func (c *consumer) commitEarlyIfDue(pc *partitionConsumer) {
+	if pc.earlyCommit.IsDue(pc.position) {
+		c.commitEarly(pc)
+	}
+}
+
+func (c *consumer) commitEarly(pc *partitionConsumer) {
+	pc.earlyCommit.NoteCommit(pc.position)
+	c.mu.lastCommit = time.Time{}
+	c.commitDue.Store(true)
+	c.waiter.Wake()
+}
+
 // commitBetweenRecords makes the automatic commit between two records that Records has fetched together.
 func (c *consumer) commitBetweenRecords(ctx context.Context) {
 	if !c.polling.TryLock() {
@@ -223,7 +245,7 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 		pc.committed = unknownOffset // transactions change it without the consumer
 	}
 	if pc.committed == unknownOffset {
-		if c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p) != "" {
+		if c.e.b.Transactions.WatchPendingOffset(c.c.Group, pc.p, c.waiter) != "" {
 			return o, false, nil // the committed offset is unknown until the transaction ends
 		}
 		at, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p)

@@ -23,7 +23,7 @@ type membership struct {
 	// rewound is set when the member has given up partitions that it will get back. It reads them again only in a new epoch,
 	// which fences commits of offsets from the first reading.
 	rewound bool
-	// topics is the resolved subscription, and changes is the broker's topic change counter at the time it was resolved.
+	// topics is the resolved subscription, and changes is the counter of topicWatch at the time it was resolved.
 	topics        []string
 	changes       int64
 	subscriber    *broker.Subscriber // nil until the subscription has been stored
@@ -88,7 +88,7 @@ func (c *consumer) nextStep() (step func(context.Context) error, err error) {
 		return nil, m.fatal
 	case !c.needsMembership() || m.backingOff():
 		return nil, nil
-	case m.changes != c.e.b.Catalog.Changes():
+	case m.changes != c.topicWatch.Changes():
 		return c.onTopicsChanged, nil
 	case !m.isStored && !c.e.o.ReadOnly:
 		return c.storeSubscription, nil
@@ -328,7 +328,7 @@ func (c *consumer) onTopicsChanged(context.Context) error {
 // resolveSubscription updates the topics for the next heartbeat; c.mu is held.
 func (c *consumer) resolveSubscription() {
 	m := &c.mu.member
-	m.changes = c.e.b.Catalog.Changes() // read before the topics, so that a concurrent change is seen next time
+	m.changes = c.topicWatch.Changes() // read before the topics, so that a concurrent change is seen next time
 	m.topics = c.subscribedTopics()
 	c.needsHeartbeat.Store(true)
 }

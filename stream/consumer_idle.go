@@ -20,8 +20,6 @@ func (c *consumer) pollInLoop(ctx context.Context, dst *pollBuffer) (int, error)
 
 // sleepWhileIdle blocks until the waiter is woken. Like waitForRecords, it first registers and reads once more.
 func (c *consumer) sleepWhileIdle(ctx context.Context, dst *pollBuffer) (int, error) {
-	c.e.b.Catalog.Watch(c.waiter)
-	defer c.e.b.Catalog.Unwatch(c.waiter)
 	defer c.unwatchPartitions(c.watchPartitions())
 	if n, err := c.pollOnce(ctx, dst, true); n > 0 || err != nil || !c.beginSleep() {
 		return n, err

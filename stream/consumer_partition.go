@@ -133,7 +133,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 		return nil
 	}
 	if c.c.Group != "" {
-		if id := c.e.b.Transactions.PendingOffsetTxn(c.c.Group, pc.p); id != "" {
+		if id := c.e.b.Transactions.WatchPendingOffset(c.c.Group, pc.p, c.waiter); id != "" {
 			return fmt.Errorf("%s: %w: %s", pc.tp, kafka.ErrUnstableOffset, kafka.Printable(id))
 		}
 		o, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p)

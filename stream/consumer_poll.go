@@ -314,8 +314,6 @@ func (c *consumer) waitForRecords(ctx context.Context, dst *pollBuffer, wait tim
 	}
 	c.e.b.Wheel().Schedule(&c.waitTimer, interval)
 	defer c.e.b.Wheel().Cancel(&c.waitTimer)
-	c.e.b.Catalog.Watch(c.waiter)
-	defer c.e.b.Catalog.Unwatch(c.waiter)
 	for {
 		watched := c.watchPartitions()
 		n, err := c.pollOnce(ctx, dst, false)

@@ -114,12 +114,27 @@ func (c *consumer) subscribe(s subscription) (err error) {
 	}
 	defer c.mu.Unlock()
 	old := c.mu.sub
-	c.mu.sub = s
+	c.setSubscription(s)
 	if err := c.refreshAssignment(true); err != nil {
-		c.mu.sub = old
+		c.setSubscription(old)
 		return err
 	}
 	return nil
+}
+
+// setSubscription replaces the subscription, and watches its topics; c.mu is held.
+func (c *consumer) setSubscription(s subscription) {
+	c.mu.sub = s
+	c.e.b.Catalog.Watch(&c.topicWatch, s.topics, s.pattern)
+}
+
+// watchAssignedTopics lets the deletion of a topic from Assign end the wait of a poll; c.mu is held.
+func (c *consumer) watchAssignedTopics() {
+	var topics []string
+	for _, pc := range c.mu.partitions {
+		topics = append(topics, pc.tp.Topic)
+	}
+	c.e.b.Catalog.Watch(&c.topicWatch, slices.Compact(topics), nil)
 }
 
 // subscribeInGroup sets the subscription and runs the first group steps, so the member has its free partitions on
@@ -139,7 +154,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	if c.mu.sub.empty() {
 		earlier = nil
 	}
-	c.mu.sub = s
+	c.setSubscription(s)
 	c.mu.member.isStored = false
 	for _, pc := range c.mu.partitions { // they stay assigned until the next rebalance
 		pc.unsubscribed = !s.matches(pc.tp.Topic)
@@ -170,7 +185,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 // refreshAssignment assigns all subscribed partitions to a consumer without a group. A partition created after the
 // subscription is read from its first record. c.mu is held.
 func (c *consumer) refreshAssignment(first bool) error {
-	changes := c.e.b.Catalog.Changes() // read before the topics, so that a concurrent change is seen next time
+	changes := c.topicWatch.Changes() // read before the topics, so that a concurrent change is seen next time
 	if c.mu.sub.empty() || (!first && changes == c.mu.changes) {
 		return nil
 	}
@@ -214,10 +229,13 @@ func (c *consumer) replaceSubscription(s subscription, ps []*broker.Partition) e
 		return err
 	}
 	defer c.unlockAndSendLeaves()
-	c.mu.sub = s
+	c.setSubscription(s)
 	c.mu.subscribedEnds = subscribedEnds{}
 	c.leaveGroup()
 	c.setAssignment(ps)
+	if len(ps) > 0 {
+		c.watchAssignedTopics()
+	}
 	return nil
 }
 

@@ -161,10 +161,14 @@ func (w *world) measure(t testing.TB, c call) cost {
 	if c.prepare != nil {
 		c.prepare(w)
 	}
+	return costOf(func() { c.run(w) })
+}
+
+func costOf(run func()) cost {
 	var cpu time.Duration
 	bytes := kit.Allocated(func() {
 		before := cpuTime()
-		c.run(w)
+		run()
 		cpu = cpuTime() - before
 	})
 	return cost{float64(cpu), float64(bytes)}
@@ -229,14 +233,18 @@ func BenchmarkGrowth(b *testing.B) {
 		for b.Loop() {
 			costs.add(b, usual, large, c)
 		}
-		small, big := least(costs.usual), least(costs.large)
-		b.ReportMetric(0, "ns/op") // it would be the sum of both sizes and their preparation
-		b.ReportMetric(small.cpu/1000, "cpu-µs")
-		b.ReportMetric(big.cpu/max(small.cpu, 1000), "x-cpu")
-		b.ReportMetric(small.bytes, "B")
-		b.ReportMetric(max(big.bytes, 1)/max(small.bytes, 1), "x-B")
-		b.ReportMetric(map[bool]float64{true: 1}[mayGrow], "may-grow")
+		costs.report(b, mayGrow)
 	})
+}
+
+func (c *comparison) report(b *testing.B, mayGrow bool) {
+	small, big := least(c.usual), least(c.large)
+	b.ReportMetric(0, "ns/op") // it would be the sum of both sizes and their preparation
+	b.ReportMetric(small.cpu/1000, "cpu-µs")
+	b.ReportMetric(big.cpu/max(small.cpu, 1000), "x-cpu")
+	b.ReportMetric(small.bytes, "B")
+	b.ReportMetric(max(big.bytes, 1)/max(small.bytes, 1), "x-B")
+	b.ReportMetric(map[bool]float64{true: 1}[mayGrow], "may-grow")
 }
 
 // At ten times the size, no call allocates more than its answer explains.
@@ -247,15 +255,19 @@ func TestGrowth(t *testing.T) {
 		for range 3 {
 			costs.add(t, usual, large, c)
 		}
-		const slack = 8 << 10 // a change of a topic wakes the cleaner, whose 5 KiB may count for the call at any size
-		factor := 2.0
-		if mayGrow {
-			factor = 20
-		}
-		if small, big := least(costs.usual), least(costs.large); big.bytes > factor*small.bytes+slack {
-			t.Errorf("%.0f bytes, and %.0f at ten times the size", small.bytes, big.bytes)
-		}
+		costs.check(t, c.name, mayGrow)
 	})
+}
+
+func (c *comparison) check(t *testing.T, name string, mayGrow bool) {
+	const slack = 8 << 10 // a change of a topic wakes the cleaner, whose 5 KiB may count for the call at any size
+	factor := 2.0
+	if mayGrow {
+		factor = 20
+	}
+	if small, big := least(c.usual), least(c.large); big.bytes > factor*small.bytes+slack {
+		t.Errorf("%s: %.0f bytes, and %.0f at ten times the size", name, small.bytes, big.bytes)
+	}
 }
 
 // The benchmark has every method of Admin, Metrics and every command.

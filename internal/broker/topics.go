@@ -33,8 +33,8 @@ type Catalog struct {
 		byID        map[meta.TopicID]*Topic
 		partitions  int          // of all topics
 		changes     atomic.Int64 // raised after a change
-		watchers    watchers
 	}
+	watches topicWatches
 }
 
 // Topic is a topic from its creation to its deletion. A topic recreated under the same name is another Topic.
@@ -144,13 +144,9 @@ func (ct *Catalog) Changes() int64 { return ct.topics.changes.Load() }
 
 func (ct *Catalog) notifyTopicChanged(name string) {
 	ct.topics.changes.Add(1)
-	ct.topics.watchers.wake()
+	ct.watches.notify(name)
 	ct.b.queues.TopicChanged(name)
 }
-
-// Watch makes w wake when topics or partitions are created or deleted; Unwatch undoes it.
-func (ct *Catalog) Watch(w *Waiter)   { ct.topics.watchers.add(w) }
-func (ct *Catalog) Unwatch(w *Waiter) { ct.topics.watchers.remove(w) }
 
 // Topics returns the named topics; without names, all topics by name.
 func (ct *Catalog) Topics(names ...string) ([]*Topic, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/group"
@@ -22,6 +23,11 @@ type Transactions struct {
 	coordinator *txn.Coordinator // nil in a read-only broker
 	// outcomes runs readOutcomes once. Only a read-only broker has it.
 	outcomes func() (map[txnPart]log.Outcome, error)
+
+	unstable struct {
+		sync.Mutex                      // a leaf
+		waiters    map[*Waiter]struct{} // see WatchPendingOffset
+	}
 }
 
 // newTxnCoordinator returns the coordinator of the transactions that meta knows.
@@ -29,7 +35,7 @@ func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error
 	return txn.New(txn.Options{
 		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis,
 		NewProducerID: ts.b.Producers.ids.Next, FirstProducerID: ts.b.restored.UnknownProducers,
-		Epoch: ts.b.epoch.Load, Unclean: unclean, Decided: ts.b.Catalog.topics.watchers.wake,
+		Epoch: ts.b.epoch.Load, Unclean: unclean, Decided: ts.wakeUnstable,
 	})
 }
 
@@ -278,6 +284,29 @@ func (ts *Transactions) PendingOffsetTxn(group string, p *Partition) string {
 		return ""
 	}
 	return ts.coordinator.Pending(txn.Offset{Group: group, Partition: p.id})
+}
+
+// WatchPendingOffset is PendingOffsetTxn for a reader. If there is such a transaction, w wakes when that is decided, or earlier.
+func (ts *Transactions) WatchPendingOffset(group string, p *Partition, w *Waiter) string {
+	if ts.PendingOffsetTxn(group, p) == "" {
+		return ""
+	}
+	ts.unstable.Lock()
+	if ts.unstable.waiters == nil {
+		ts.unstable.waiters = map[*Waiter]struct{}{}
+	}
+	ts.unstable.waiters[w] = struct{}{}
+	ts.unstable.Unlock()
+	return ts.PendingOffsetTxn(group, p) // it may have been decided meanwhile
+}
+
+func (ts *Transactions) wakeUnstable() {
+	ts.unstable.Lock()
+	defer ts.unstable.Unlock()
+	for w := range ts.unstable.waiters {
+		w.Wake()
+	}
+	clear(ts.unstable.waiters)
 }
 
 // OldestTxn returns the oldest open transaction in p and its transactional id, "" if that is unknown.

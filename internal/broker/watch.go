@@ -27,7 +27,7 @@ func (w *Waiter) Wake() {
 	chans.Signal(w.C)
 }
 
-// watchers holds the waiters for a change of a partition's end, its durable end, or the topics. Without waiters an
+// watchers holds the waiters for a change of a partition's end or its durable end. Without waiters an
 // append pays one atomic load: a waiter counts itself before its last check of the end, and an append publishes the end
 // before it reads the count, so one of the two sees the other.
 type watchers struct {
