@@ -8,7 +8,8 @@ import (
 )
 
 // BacklogBytes returns the size of the batches that a reader at an offset has yet to pass. It counts from the first batch that has
-// something to deliver, because most readers never commit past the markers and aborted records at the end of a log.
+// something to deliver, because most readers never commit past the markers and aborted records at the end of a log. Of a batch
+// that the offset lies in, it counts the share of the records that are left.
 func (l *Log) BacklogBytes(from int64) (int64, error) {
 	stable := l.LastStableOffset()
 	c := l.NewCursor(min(max(from, l.StartOffset()), l.EndOffset()))
@@ -19,27 +20,30 @@ func (l *Log) BacklogBytes(from int64) (int64, error) {
 		if b == nil || err != nil {
 			return 0, err
 		}
-		isDeliverable, err := isDeliverable(c, b, stable, &decided)
+		left, err := bytesToDeliver(c, b, from, stable, &decided)
 		if err != nil {
 			return 0, err
 		}
-		if isDeliverable {
-			return l.bytesFrom(c.s, c.pos-int64(len(b))), nil
+		if left > 0 {
+			return left + l.bytesFrom(c.s, c.pos), nil
 		}
 	}
 }
 
-// isDeliverable reports whether the batch that a cursor has just returned has records that are committed, or may yet be.
-func isDeliverable(c *Cursor, b batch.Batch, stable int64, decided *AbortFilter) (_ bool, err error) {
+// bytesToDeliver returns how much of the batch that a cursor has just returned lies at or after an offset. It is 0 unless the batch has
+// records that are committed, or may yet be.
+func bytesToDeliver(c *Cursor, b batch.Batch, from, stable int64, decided *AbortFilter) (_ int64, err error) {
 	defer vfs.Catch(vfs.Arm(), c.File(), &err)
-	switch {
-	case b.Control() || b.Empty():
-		return false, nil
-	case b.BaseOffset() >= stable:
-		return true, nil
+	if b.Control() || b.Empty() {
+		return 0, nil
 	}
-	isAborted, err := decided.Aborted(c, b, stable)
-	return !isAborted, err
+	if b.BaseOffset() < stable {
+		if isAborted, err := decided.Aborted(c, b, stable); isAborted || err != nil {
+			return 0, err
+		}
+	}
+	end := b.LastOffset() + 1
+	return max(shareOf(int64(len(b)), end-max(from, b.BaseOffset()), end-b.BaseOffset()), 1), nil
 }
 
 // bytesFrom returns the size of the batches from a position in a segment to the log end.
