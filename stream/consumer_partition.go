@@ -147,7 +147,11 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 			return nil
 		}
 	}
-	return c.startWithoutOffset(pc)
+	err := c.startWithoutOffset(pc)
+	if err == nil && c.c.Group != "" {
+		pc.p.NoteStart(c.c.Group, pc.position)
+	}
+	return err
 }
 
 // readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that occurs after some

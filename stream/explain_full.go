@@ -41,9 +41,10 @@ func (a admin) fullClause(p *broker.Partition) string {
 	}
 	remedy := "; if that group is no longer used, delete it"
 	if d, err := a.e.b.Groups().Describe(backlog.Group); err != nil || len(d.Members) > 0 {
-		remedy = "; room comes back with its commits, so the bound should exceed the traffic of one commit interval"
+		remedy = "; room comes back with its commits, so with manual commits or a Kafka client the bound should exceed the traffic of " +
+			"one commit interval"
 	}
-	if backlog.Offset < 0 {
+	if !backlog.IsCommitted {
 		return text + fmt.Sprintf("because group %s has committed nothing in it", kafka.Printable(backlog.Group)) + remedy
 	}
 	return text + fmt.Sprintf("because group %s has committed only offset %d", kafka.Printable(backlog.Group), backlog.Offset) + remedy

@@ -262,7 +262,12 @@ type TopicConfig struct {
 	//
 	// The backlog is the batches, as they are stored, that the slowest reader has not committed. The readers are the groups that
 	// DeleteFinished counts, which include processors and forwarders. Without a reader, the backlog is the whole partition. Room comes back
-	// with a commit, so choose more than the traffic of one ConsumerConfig.CommitInterval.
+	// with a commit. Automatic commits come in time for that. With ConsumerConfig.ManualCommit or a Kafka client as a reader, choose more
+	// than the traffic between two commits.
+	//
+	// A group without an offset in the partition counts from the end at which it joined, if another group has an offset there. Otherwise
+	// all records count for it, except those that a consumer of the engine has skipped at its start. After a restart of the engine, such a
+	// group counts as having just joined.
 	//
 	// The bound is soft. Below it, a record or a call of ProduceAll of any size is accepted. A transaction is checked only at its first
 	// record in the topic. The bound deletes nothing: with DeleteFinished, a partition's files stay below three times the bound, or 1 MiB,

@@ -30,11 +30,14 @@ type topicBound struct {
 	dropped atomic.Int64               // see Topic.CountDropped
 }
 
-// readerList is the groups of Topic.Readers at one moment. Finding them takes a look at every group.
+// readerList is the groups of Topic.Readers at one moment. Finding them takes a look at the offsets in every partition.
 type readerList struct {
 	groups []string
 	at     time.Time
 }
+
+// MaxBacklogBytes returns the topic's bound, or 0.
+func (t *Topic) MaxBacklogBytes() int64 { return max(t.config.Load().MaxBacklogBytes, 0) }
 
 // Gates returns the gates that a record for the partition must pass, or nil if no bound applies. It takes no lock.
 func (p *Partition) Gates() *bound.Set {
@@ -67,6 +70,13 @@ func (p *Partition) gate() *bound.Gate {
 	return nil
 }
 
+// noteRoom says that the backlog may have shrunk. It may be called under any lock.
+func (p *Partition) noteRoom() {
+	if gate := p.gate(); gate != nil {
+		gate.Changed()
+	}
+}
+
 // measureRoom returns how many bytes the backlog may still grow by. It implements bound.Config.Measure.
 func (p *Partition) measureRoom(context.Context) (bound.Reading, error) {
 	limit := p.t.config.Load().MaxBacklogBytes
@@ -89,9 +99,20 @@ func (p *Partition) measureRoom(context.Context) (bound.Reading, error) {
 // Backlog is what the slowest group of a partition has not committed.
 type Backlog struct {
 	Bytes int64
-	// Group is "" if the topic has no reader. Offset is -1 then, and if the group has committed nothing in the partition.
-	Group  string
-	Offset int64
+	// Group is "" if the topic has no reader.
+	Group string
+	// Offset is where the backlog begins; -1 stands for the log start. IsCommitted says that the group has committed it. See groupStart for
+	// a group without an offset.
+	Offset      int64
+	IsCommitted bool
+}
+
+// slower returns the backlog that begins earlier.
+func slower(a, b Backlog) Backlog {
+	if cmp.Or(cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Group, b.Group)) <= 0 {
+		return a
+	}
+	return b
 }
 
 // Backlog measures the partition's backlog, and opens its log for that. The caller holds no lock.
@@ -100,7 +121,7 @@ func (p *Partition) Backlog() (Backlog, error) {
 	if err != nil {
 		return Backlog{}, err
 	}
-	backlog, err := p.slowestGroup()
+	backlog, err := p.slowestGroup(f)
 	if err == nil {
 		backlog.Bytes = f.BacklogBytes(backlog.Offset)
 	}
@@ -118,34 +139,31 @@ func (f *LogHandle) BacklogBytes(from int64) int64 {
 }
 
 // slowestGroup returns a Backlog without its Bytes.
-func (p *Partition) slowestGroup() (Backlog, error) {
+func (p *Partition) slowestGroup(f *LogHandle) (Backlog, error) {
 	groups, err := p.t.recentGroups()
 	if err != nil {
 		return Backlog{}, err
 	}
-	offsets := make(map[string]int64, len(groups))
+	withoutOffset := make(map[string]bool, len(groups))
 	for _, name := range groups {
-		offsets[name] = -1
+		withoutOffset[name] = true
 	}
 	if err := p.b.beginCall(); err != nil {
 		return Backlog{}, err
 	}
 	defer p.b.endCall()
+	slowest := Backlog{Offset: math.MaxInt64}
 	err = p.b.meta.OffsetsIn(p.id, func(group string, o meta.Offset) error {
-		offsets[group] = o.Offset
+		delete(withoutOffset, group)
+		slowest = slower(slowest, Backlog{Group: group, Offset: o.Offset, IsCommitted: true})
 		return nil
 	})
 	if err := ignoreDamage(err); err != nil {
 		return Backlog{}, err
 	}
 
-	slowest := Backlog{Offset: math.MaxInt64}
-	for name, offset := range offsets {
-		if offset < slowest.Offset || (offset == slowest.Offset && name < slowest.Group) {
-			slowest = Backlog{Group: name, Offset: offset}
-		}
-	}
-	if len(offsets) == 0 {
+	slowest = slower(slowest, p.starts.slowest(withoutOffset, slowest.Offset, f.EndOffset()))
+	if slowest.Group == "" {
 		slowest.Offset = -1
 	}
 	return slowest, nil
@@ -176,8 +194,8 @@ func (b *Broker) noteOffsetChange(id meta.PartitionID, isDeleted bool) {
 	case isDeleted: // the group may have left the topic, and so also the partitions in which it had no offset
 		t.outdateBound()
 	default:
-		if p := t.loadedPartition(id.Partition); p != nil && p.gate() != nil {
-			p.gate().Changed()
+		if p := t.loadedPartition(id.Partition); p != nil {
+			p.noteRoom()
 		}
 	}
 }

@@ -46,6 +46,7 @@ type Partition struct {
 	gc     gcState
 	sketch sketchState
 	gates  atomic.Pointer[bound.Set] // nil until a record meets the topic's bound; see Gates
+	starts groupStarts
 	// stored is set if the partition has been found to have a directory, or to have had records.
 	stored atomic.Bool
 	// hasJobs is set by NoteJobs.

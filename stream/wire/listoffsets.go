@@ -76,6 +76,7 @@ func (c *conn) listOffset(
 	}
 	switch req.Timestamp {
 	case listLatest:
+		p.NoteEndAsked(limit)
 		return log.TimeOffset{Offset: limit, Timestamp: -1, LeaderEpoch: f.EpochAt(limit)}, nil
 	case listEarliest, listEarliestLocal:
 		return log.TimeOffset{Offset: start, Timestamp: -1, LeaderEpoch: f.EpochAt(start)}, nil

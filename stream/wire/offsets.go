@@ -171,6 +171,9 @@ func (c *conn) readOffset(
 		out.LeaderEpoch = o.LeaderEpoch
 		out.Metadata = &o.Metadata
 	}
+	if !ok && err == nil {
+		p.NoteNoOffset(group)
+	}
 	return err
 }
 

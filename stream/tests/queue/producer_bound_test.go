@@ -130,20 +130,22 @@ func TestBacklogOfTheSlowestReader(t *testing.T) {
 		r.ok(r.admin().DeleteGroup(r.ctx, "fast"))
 		kit.Eq(t, "slowest reader", r.takes(lines0, 1).Reader, "slow")
 
-		// A group that reads the topic needs all of a partition in which it has no offset.
+		// A group that reads the topic also counts in a partition in which it has no offset.
 		r.commit("other", lines1, 0)
 		r.commitAll("slow", lines0)
 		kit.Advance(untilBoundsAreKnown)
+		r.takes(lines0, 4)
+		r.commitAll("slow", lines0)
 		kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "other")
 		kit.Eq(t, "partition", r.takes(lines1, 4).Partition, 1)
 		kit.Contains(t, kit.Must(r.eng.Explain(r.ctx, "slow", lines0))(t)[0].Text, "is full", "group other has committed nothing")
 
-		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{lines0: 9}))
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{lines0: 13}))
 		kit.Advance(untilBoundsAreKnown)
 		r.takes(lines0, 4)
 
 		m := r.eng.Metrics()
-		kit.Eq(t, "refused", m.ByTopic["lines"].Refused, 7)
+		kit.Eq(t, "refused", m.ByTopic["lines"].Refused, 8)
 		kit.Eq(t, "bound", m.ByTopic["lines"].MaxBacklogBytes, backlogBound)
 		kit.Eq(t, "failed", r.client().Metrics().Producers[""].Failed, 0)
 		if lag := m.Groups["slow"].LagBytes; lag < 4*1000 || lag > 4*1100+5<<10 {
@@ -160,7 +162,10 @@ func TestSubscriberKeepsTheBacklog(t *testing.T) {
 		c := rig.NewConsumer(t, r.eng, stream.ConsumerConfig{Group: "new", Topics: []string{"lines"}, Reset: stream.ResetEarliest, ManualCommit: true})
 		rig.Poll(t, c, 10)
 		kit.Advance(untilBoundsAreKnown)
+		r.takes(lines0, 4)
+		r.commitAll("old", lines0)
 		kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "new")
+		rig.Poll(t, c, 10)
 		kit.Contains(t, kit.Must(r.eng.Explain(r.ctx, "new", lines0))(t)[0].Text, "commit interval")
 		r.ok(c.Commit(r.ctx))
 		r.takes(lines0, 4)

@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"maps"
+	"math"
+	"sync"
+	"time"
+)
+
+// This file says where the backlog begins for a group that has no offset in a partition. Such a group may have started at the end. It then
+// commits only after its next record, so the earlier ones must not keep that record out.
+
+// startLookupTime is how long a Kafka client may take to ask for a partition's end, after it has found no offset there.
+const startLookupTime = 10 * time.Second
+
+// groupStarts holds the starts in one bounded partition. They are not stored: after a restart, each group counts as having just joined.
+type groupStarts struct {
+	mu       sync.Mutex // a leaf
+	byGroup  map[string]*groupStart
+	askedEnd int64 // the last end that a Kafka client was told
+}
+
+// groupStart is what is known of a group without an offset.
+type groupStart struct {
+	// joinedAt is the partition's end when the group joined, or the later offset at which a member may have started.
+	joinedAt int64
+	// unneeded is the offset below which the records are not its backlog even if no group has an offset. They lie before its known start,
+	// or before joinedAt and were committed by all other groups.
+	unneeded int64
+	lookedUp time.Time // when a member last found that it has no offset
+}
+
+// of returns a group's start, which is at the log's end if it is new. mu is held.
+func (s *groupStarts) of(group string, end int64) *groupStart {
+	if s.byGroup[group] == nil {
+		if s.byGroup == nil {
+			s.byGroup = map[string]*groupStart{}
+		}
+		s.byGroup[group] = &groupStart{joinedAt: end, unneeded: -1, lookedUp: time.Now()}
+	}
+	return s.byGroup[group]
+}
+
+// slowest returns the Backlog, without its Bytes, of the slowest of the groups that have no offset. committed is the least offset of the
+// other groups, or math.MaxInt64.
+func (s *groupStarts) slowest(groups map[string]bool, committed, end int64) Backlog {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.byGroup, func(group string, start *groupStart) bool {
+		return !groups[group] && time.Since(start.lookedUp) > startLookupTime // the list may be older than a new group
+	})
+
+	slowest := Backlog{Offset: math.MaxInt64}
+	for group := range groups {
+		start := s.of(group, end)
+		from := start.unneeded
+		if committed < math.MaxInt64 {
+			from = start.joinedAt
+			start.unneeded = max(start.unneeded, min(start.joinedAt, committed))
+		}
+		slowest = slower(slowest, Backlog{Group: group, Offset: from})
+	}
+	return slowest
+}
+
+// NoteStart says that a consumer in this process starts at a position, in place of an offset of its group.
+func (p *Partition) NoteStart(group string, position int64) {
+	f := p.handle.Load()
+	if f == nil || p.t.MaxBacklogBytes() <= 0 {
+		return
+	}
+	p.starts.mu.Lock()
+	start := p.starts.of(group, f.EndOffset())
+	start.joinedAt = max(start.joinedAt, position)
+	start.unneeded = max(start.unneeded, position)
+	start.lookedUp = time.Now()
+	p.starts.mu.Unlock()
+	p.noteRoom()
+}
+
+// NoteNoOffset says that a Kafka client was told that a group has no offset. The protocol does not show where it starts then. So it counts
+// as starting at any end that a client asks for about now; see NoteEndAsked.
+func (p *Partition) NoteNoOffset(group string) {
+	p.starts.mu.Lock()
+	defer p.starts.mu.Unlock()
+	if start := p.starts.byGroup[group]; start != nil { // otherwise the next measurement finds the group
+		start.joinedAt = max(start.joinedAt, p.starts.askedEnd)
+		start.lookedUp = time.Now()
+		p.noteRoom()
+	}
+}
+
+// NoteEndAsked says that a Kafka client was told the partition's end.
+func (p *Partition) NoteEndAsked(end int64) {
+	if p.t.MaxBacklogBytes() <= 0 {
+		return
+	}
+	p.starts.mu.Lock()
+	defer p.starts.mu.Unlock()
+	p.starts.askedEnd = end
+	for _, start := range p.starts.byGroup {
+		if time.Since(start.lookedUp) <= startLookupTime {
+			start.joinedAt = max(start.joinedAt, end)
+			p.noteRoom()
+		}
+	}
+}
