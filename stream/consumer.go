@@ -72,7 +72,7 @@ type consumer struct {
 	commitQueue         commitQueue
 	commitTimer         wheel.Timer // sets commitDue, and wakes the poll
 	bufferTimer         wheel.Timer // see dropIdleBuffers
-	commitDue           atomic.Bool // CommitInterval has passed, and records have been delivered
+	commitDue           atomic.Bool // an automatic commit is due, and records have been delivered
 	closedByPanic       atomic.Bool // a Close of the consumer or the engine runs because of a panic
 	resetUncommitted    atomic.Bool // the reset policy has set a position that is not committed yet
 	hasUnstarted        atomic.Bool // initStartPositions may have work to do

@@ -196,6 +196,7 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 		if err != nil {
 			c.logSkippedCommit(pc.tp, err)
 		} else if due {
+			pc.earlyCommit.NoteCommit(o.Offset)
 			cs = append(cs, o)
 		}
 	}

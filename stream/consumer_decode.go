@@ -231,6 +231,7 @@ func (c *consumer) decodeRun(pc *partitionConsumer, dst []Record, room *int) (n 
 		pc.closeCursor()
 		return 0
 	}
+	c.noteRead(pc, pc.cur.Offset(), len(p))
 	pc.next, pc.nextEpoch = pc.cur.Offset(), batch.Batch(p).LeaderEpoch()
 	pc.setPositions(dst, spans[:n], pc.nextEpoch)
 	*room -= setBytes(dst, spans[:n], p, 0)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/log"
@@ -35,6 +36,7 @@ type partitionConsumer struct {
 	paused         bool
 	unsubscribed   bool // the topic left the subscription, but the group has not rebalanced yet
 	assignedEnd    assignedEnd
+	earlyCommit    client.EarlyCommit
 	pausedAt       time.Time
 	failure        error // why polls skip the partition until Seek or Resume
 	seeks          int   // counts position changes that invalidate fetched records
@@ -203,6 +205,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 		defer func() {
 			if n == 0 && err == nil {
 				pc.position = pc.next // skip offsets that hold no visible records
+				c.commitEarlyIfDue(pc)
 			}
 		}()
 	}
@@ -335,6 +338,7 @@ func (c *consumer) nextBatch(pc *partitionConsumer, wanted int) error {
 				return pc.handle.ReadError(err)
 			}
 		}
+		c.noteRead(pc, pc.cur.Offset(), len(b))
 		valid, err := c.loadBatch(pc, b, aborted, wanted)
 		if err != nil || pc.batch != nil {
 			return pc.handle.ReadError(err)

@@ -165,6 +165,7 @@ func (c *consumer) poll(ctx context.Context, dst *pollBuffer, wait time.Duration
 			pc.moveTo(pc.position, pc.epoch)
 			pc.seeks++
 		}
+		c.commitEarlyIfDue(pc)
 		pc.closeBorrowed()
 		pc.closeAtFileLimit()
 	}
@@ -456,6 +457,7 @@ func (c *consumer) yieldRecords(
 			}
 			c.mu.Lock()
 			r.pc.processing = -1
+			c.commitEarlyIfDue(r.pc)
 			c.mu.activity.progress++
 			c.mu.Unlock()
 		}

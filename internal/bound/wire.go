@@ -7,13 +7,22 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// Tag is the number of a tagged field at the partitions of Produce requests and responses. Kafka leaves such high numbers to others, and
-// a client skips a field that it does not know.
+// Tag is the number of a tagged field at the partitions of Produce requests and responses, and of Fetch responses. Kafka leaves such high
+// numbers to others, and a client skips a field that it does not know.
 //
-// In a response, the field has the result of EncodeRefusal. In a request, an empty field says that the batch must pass the bounds. With
-// the result of EncodePlace, there is no batch, and the answer is that of Set.AskForTurn. A client sets the field only after a refusal, so
-// no other server gets it.
+// In a Produce response, the field has the result of EncodeRefusal. In a request, an empty field says that the batch must pass the bounds.
+// With the result of EncodePlace, there is no batch, and the answer is that of Set.AskForTurn. A client sets the field only after a
+// refusal, so no other server gets it.
 const Tag = 0x524e
+
+// EncodeLimit returns the value of Tag for a partition of a Fetch response. It tells the consumer the topic's bound, in bytes.
+func EncodeLimit(bytes int64) []byte { return binary.AppendUvarint(nil, uint64(bytes)) }
+
+// DecodeLimit undoes EncodeLimit. It returns 0 or less for bytes that are no bound.
+func DecodeLimit(encoded []byte) int64 {
+	bytes, _ := binary.Uvarint(encoded)
+	return int64(bytes)
+}
 
 // EncodeRefusal returns the value of Tag for a response.
 func EncodeRefusal(full *kafka.FullError) []byte {

@@ -277,13 +277,24 @@ func (c *consumer) committer(call commitCall) (stream.GroupMetadata, error) {
 	return g, nil
 }
 
+func (c *consumer) commitsAutomatically() bool {
+	return c.config.Group != "" && !c.config.ManualCommit && !c.forProcess
+}
+
+// commitEarlyIfDue makes the automatic commit due if the finished records take up too much of the topic's bound; mu is held.
+func (c *consumer) commitEarlyIfDue(pc *partitionConsumer) {
+	if pc.unfinished < 0 && pc.earlyCommit.IsDue(pc.position) {
+		c.mu.lastCommit = time.Time{}
+	}
+}
+
 // autoCommit commits the finished records, unless commits are manual. mu is held, and released meanwhile.
 func (c *consumer) autoCommit(ctx context.Context) (err error) {
 	c.mu.lastCommit = time.Now()
 	if c.forProcess {
 		return c.commitResets(ctx)
 	}
-	if c.config.Group == "" || c.config.ManualCommit {
+	if !c.commitsAutomatically() {
 		return nil
 	}
 	call := c.newCommit(nil)
@@ -296,6 +307,7 @@ func (c *consumer) autoCommit(ctx context.Context) (err error) {
 		} else if !pc.verified {
 			sought = append(sought, tp)
 		}
+		c.mu.partitions[tp].earlyCommit.NoteCommit(call.offsets[tp].Offset)
 	}
 
 	if len(sought) > 0 {

@@ -136,6 +136,9 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 			c.mu.ready = append(c.mu.ready, pc)
 		}
 		pc.buffered = append(pc.buffered, f.records...)
+		if c.commitsAutomatically() {
+			pc.earlyCommit.NoteRead(pc.next, f.offset, f.readBytes, f.bound)
+		}
 		pc.next = f.offset
 		pc.nextEpoch = f.batchEpoch
 		pc.cutBatchBytes = f.cutBatchBytes
@@ -143,6 +146,7 @@ func (c *consumer) onFetched(pc *partitionConsumer, f *partitionFetch) {
 		if len(pc.buffered) == 0 { // only markers and aborted records
 			pc.position = pc.next
 			pc.epoch = pc.nextEpoch
+			c.commitEarlyIfDue(pc)
 		}
 	case isTransient(f.err) || isAny(f.err, kafka.ErrUnknownTopic, kerr.InconsistentTopicID):
 		// The leader has moved or the topic is gone. The next poll finds out which.

@@ -41,6 +41,7 @@ type partitionConsumer struct {
 	leaderEpoch int32 // of the leader that has last served next, or -1
 	lost        lostRecords
 	supply      supply
+	earlyCommit client.EarlyCommit
 
 	failingSince time.Time // of fetches, or of the last log message about them
 

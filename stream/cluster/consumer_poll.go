@@ -153,6 +153,7 @@ func (c *consumer) beginPoll() {
 	c.mu.polls++
 	for _, pc := range c.mu.unfinished {
 		pc.unfinished = -1
+		c.commitEarlyIfDue(pc)
 	}
 	c.mu.unfinished = c.mu.unfinished[:0]
 	c.mu.crashed = false

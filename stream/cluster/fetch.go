@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/stream"
@@ -40,6 +41,8 @@ type partitionFetch struct {
 	highWatermark int64 // of the last response without an error
 	stableOffset  int64 // of that response
 	cutBatchBytes int   // the size of the batch in which that response was cut off, or 0
+	readBytes     int64 // the size of the batches that were decoded
+	bound         int64 // the topic's MaxBacklogBytes, if a Runnel server has sent records
 
 	leaderEpoch int32 // the fetch fails if the leader has another; -1: any
 	batchEpoch  int32 // of the batch before offset, or -1; the response moves it too
@@ -152,6 +155,11 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 	}
 	f.highWatermark = p.HighWatermark
 	f.stableOffset = p.LastStableOffset
+	p.UnknownTags.Each(func(tag uint32, value []byte) {
+		if tag == bound.Tag {
+			f.bound = bound.DecodeLimit(value)
+		}
+	})
 	if len(p.RecordBatches) > 0 {
 		f.cutBatchBytes = cutBatchBytes(p.RecordBatches)
 	}
@@ -183,6 +191,7 @@ func (c *clusterClient) decode(f *partitionFetch, p *kmsg.FetchResponseTopicPart
 			f.batchEpoch = lastEpoch(piece.RecordBatches)
 		}
 		f.offset = next
+		f.readBytes += int64(len(piece.RecordBatches))
 		for _, r := range got.Records {
 			*room -= int64(recordSize(r))
 		}

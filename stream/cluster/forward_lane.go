@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -23,6 +24,7 @@ type lane struct {
 	finished  map[int64]bool // the later records that have arrived or are dead, since a round can fail in part
 	sendingTo int64          // the offset after the records on their way, or 0
 	committed stream.OffsetMetadata
+	sentBytes int64     // since that commit, before compression
 	servedAt  time.Time // when a round last had records of it
 
 	dropped         int64 // how many offsets before next were deleted unsent
@@ -56,7 +58,7 @@ func (f *forwarder) laneError() (err error) {
 // keepBooks brings the lanes up to date with the engine, and commits them if that is due.
 func (f *forwarder) keepBooks(ctx context.Context) error {
 	f.countDeadLetters(ctx)
-	if err := f.survey(ctx); err != nil || time.Now().Before(f.commitAfter) {
+	if err := f.survey(ctx); err != nil || !f.isCommitDue() {
 		return err
 	}
 	offsets := f.uncommitted()
@@ -68,9 +70,21 @@ func (f *forwarder) keepBooks(ctx context.Context) error {
 	}
 	for tp, at := range offsets {
 		f.lanes[tp].committed = at
+		f.lanes[tp].sentBytes = 0
 	}
 	f.commitAfter = time.Now().Add(forwardCommitInterval)
 	return nil
+}
+
+// isCommitDue reports whether the interval has passed, or what has been sent takes up too much of a topic's bound.
+func (f *forwarder) isCommitDue() bool {
+	for _, l := range f.lanes {
+		t, err := f.broker.Catalog.Topic(l.tp.Topic)
+		if err == nil && t.MaxBacklogBytes() > 0 && l.sentBytes >= client.EarlyCommitBytes(t.MaxBacklogBytes()) {
+			return true
+		}
+	}
+	return !time.Now().Before(f.commitAfter)
 }
 
 func (f *forwarder) uncommitted() stream.Offsets {

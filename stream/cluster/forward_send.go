@@ -174,6 +174,7 @@ func (f *forwarder) send(ctx context.Context, round *forwardRound) {
 		switch err := result.Err; {
 		case err == nil:
 			l.finished[r.Offset] = true
+			l.sentBytes += int64(batch.SizeBound(r.Key, r.Value, r.Headers))
 			sent++
 		case isRefusedForGood(err):
 			dead.records = append(dead.records, f.deadLetter(l, r, err))

@@ -160,6 +160,13 @@ func (e *encoder) topic(t *topicRef) {
 	}
 }
 
+func (e *encoder) oneTag(tag uint32, value []byte) {
+	if e.flexible {
+		e.buf = kbin.AppendUvarint(append(e.buf, 1), tag)
+		e.buf = append(kbin.AppendUvarint(e.buf, uint32(len(value))), value...)
+	}
+}
+
 func (e *encoder) noTags() {
 	if e.flexible {
 		e.buf = append(e.buf, 0)

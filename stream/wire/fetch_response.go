@@ -1,5 +1,7 @@
 package wire
 
+import "github.com/runnelmq/runnel/internal/bound"
+
 // maxInlineRecords is the size of a response up to which records are copied into it.
 const maxInlineRecords = 32 << 10
 
@@ -35,7 +37,7 @@ func (c *conn) writeFetch(h header, throttleMillis int32) error {
 			} else {
 				e.buf = append(e.buf, records...)
 			}
-			e.noTags()
+			c.tagBound(p)
 		}
 		e.noTags()
 		ps = ps[n:]
@@ -54,6 +56,15 @@ func (c *conn) writeFetch(h header, throttleMillis int32) error {
 	}
 	f.vector = vector
 	return err
+}
+
+// tagBound ends a partition's answer. With records, it tells Runnel's own client the topic's bound; see client.EarlyCommit.
+func (c *conn) tagBound(p *fetchPartition) {
+	if c.software == "" || len(p.got.Bytes) == 0 || p.p.Topic().MaxBacklogBytes() == 0 {
+		c.out.noTags()
+		return
+	}
+	c.out.oneTag(bound.Tag, bound.EncodeLimit(p.p.Topic().MaxBacklogBytes()))
 }
 
 // sameTopic counts the leading partitions of one topic.
