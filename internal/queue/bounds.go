@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -19,10 +18,9 @@ import (
 
 // GatesOf returns the gates of the queues that work on a topic and have a bound, or nil. It takes no lock.
 func (c *Coordinator) GatesOf(topic string) *bound.Set {
-	if byTopic := c.gates.Load(); byTopic != nil {
-		return (*byTopic)[topic]
-	}
-	return nil
+	value, _ := c.gates.Load(topic)
+	set, _ := value.(*bound.Set)
+	return set
 }
 
 // updateGates brings GatesOf up to date for some topics. c.mu is held.
@@ -35,19 +33,12 @@ func (c *Coordinator) updateGates(topics []string) {
 				gates = append(gates, q.gate)
 			}
 		}
-		if slices.Equal(gates, c.GatesOf(topic).Gates()) {
-			continue
+		switch {
+		case len(gates) == 0:
+			c.gates.Delete(topic)
+		case !slices.Equal(gates, c.GatesOf(topic).Gates()):
+			c.gates.Store(topic, bound.NewSet(gates...))
 		}
-
-		byTopic := map[string]*bound.Set{}
-		if old := c.gates.Load(); old != nil {
-			maps.Copy(byTopic, *old)
-		}
-		delete(byTopic, topic)
-		if len(gates) > 0 {
-			byTopic[topic] = bound.NewSet(gates...)
-		}
-		c.gates.Store(&byTopic)
 	}
 }
 
@@ -91,10 +82,48 @@ func (q *Queue) notePace(delivered int64, now time.Time) {
 	round := overload.Round{
 		Started: q.totals.Counts.Delivered - delivered, InWork: int64(q.leases.Len()), HasIdled: q.members.HasIdled(),
 	}
-	q.pace.NoteRound(round, now, cmp.Or(q.ledger.Settings.MaxWait, time.Minute))
+	q.paceAt(now).NoteRound(round, now, cmp.Or(q.ledger.Settings.MaxWait, time.Minute))
+}
+
+// noteRun tells the estimate of the wait how long an attempt has taken.
+func (q *Queue) noteRun(took time.Duration) {
 	if q.isBounded.Load() {
-		q.pace.NoteRuns(&q.totals.Times.Run)
+		q.paceAt(q.ledger.Now.Time).NoteRun(took)
 	}
+}
+
+// paceAt returns the queue's pace, with its samples aged until now.
+func (q *Queue) paceAt(now time.Time) *overload.Pace {
+	q.workload.Pace.Fade(now, q.ledger.Settings.MaxWait)
+	return &q.workload.Pace
+}
+
+// noteBusy tells MaxWait whether the workers have anything left to start. Call it after a round has offered them the jobs.
+func (q *Queue) noteBusy() {
+	busy := &q.workload.Busy
+	switch {
+	case q.ledger.Settings.MaxWait == 0 || !q.members.HasWorkers():
+		busy.NoteIdle(0)
+		return
+	case q.isUndecided || !q.members.HasIdled():
+		busy.NoteBusy(q.ledger.Now.Time)
+		return
+	}
+
+	var left int64
+	for _, t := range q.ledger.Topics {
+		for _, p := range t.Partitions {
+			if p.IsRecovered {
+				left += stats.Offered(p)
+			}
+		}
+	}
+	if left > 0 && q.members.MayStartMore() {
+		busy.NoteBusy(q.ledger.Now.Time)
+		return
+	}
+	busy.NoteIdle(left)
+	q.gate.Changed()
 }
 
 // measureRoom returns the room that the queue's bounds leave. It implements bound.Config.Measure.
@@ -122,8 +151,8 @@ func (q *Queue) readRoom() (_ bound.Reading, hasUnread bool, _ error) {
 		return bound.NoBound(), false, nil
 	}
 
-	census := overload.Census{InWork: int64(q.leases.Len()), Idle: q.members.Idle()}
-	needsOldest := bounds.MaxWait > 0 && q.pace.HasStalled(bounds.MaxWait, now)
+	census := overload.Census{InWork: int64(q.leases.Len()), Idle: q.members.Idle(), HasWorkers: q.members.HasWorkers()}
+	needsOldest := bounds.MaxWait > 0 && q.workload.HasStalled(bounds.MaxWait, now)
 	for _, t := range q.ledger.Topics {
 		for _, p := range q.ledger.UsedPartitions(t) {
 			if !p.IsUsable() {
@@ -138,8 +167,8 @@ func (q *Queue) readRoom() (_ bound.Reading, hasUnread bool, _ error) {
 			}
 		}
 	}
-	q.pace.NoteRuns(&q.totals.Times.Run)
-	return bounds.Read(census, &q.pace, now), hasUnread, nil
+	q.workload.Pace.Fade(now, bounds.MaxWait)
+	return bounds.Read(census, &q.workload, now), hasUnread, nil
 }
 
 // oldestReady returns how long a job of the partition has waited for a worker alone, as far as that can be read.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/wheel"
-	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
@@ -68,7 +67,7 @@ type Coordinator struct {
 	cache   *records.Cache
 	undos   atomic.Pointer[func(*unwind.Pin) error] // see SetUndoProducer
 	starts  atomic.Pointer[func(*mail.Pin) error]   // see SetStartProducer
-	gates   atomic.Pointer[map[string]*bound.Set]   // by topic; see GatesOf. It is replaced under mu
+	gates   sync.Map                                // a *bound.Set by topic; see GatesOf. It changes under mu
 	admin   chans.Mutex                             // held to create, delete and close queues
 	mu      struct {
 		sync.Mutex

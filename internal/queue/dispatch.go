@@ -73,6 +73,7 @@ func (q *Queue) prepare() (hasAttempts bool) {
 	} else {
 		hasAttempts = q.assign()
 	}
+	q.noteBusy()
 	if !q.isUndecided {
 		q.members.EndExpiredRequests()
 	}

@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"time"
+
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/queue/deadletter"
 	"github.com/runnelmq/runnel/internal/queue/history"
@@ -133,6 +135,7 @@ func (c core) NoteLeaseEnd(mayUnblock bool) {
 	}
 }
 
+func (c core) NoteRun(took time.Duration)  { c.q.noteRun(took) }
 func (c core) NoteUnpinned(job ledger.Key) { c.q.unwinder.Recheck(job) }
 
 func (c core) AnnounceEnd(p *ledger.Partition, ended jobtable.Ended) {

@@ -58,7 +58,7 @@ type Queue struct {
 	// These hold producers back at the queue's bounds; see bounds.go.
 	gate      *bound.Gate
 	isBounded atomic.Bool
-	pace      overload.Pace
+	workload  overload.Workload
 
 	hasAllTables bool // see loadAllTables
 	isWatching   bool // the logs wake the partitions; see updateWatch

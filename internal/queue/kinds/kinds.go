@@ -55,6 +55,19 @@ func (s *Set) Names() []string {
 	return slices.Sorted(maps.Keys(s.byName))
 }
 
+// Includes reports whether a worker with the kinds s runs all kinds of other.
+func (s *Set) Includes(other *Set) bool {
+	if s == nil || other == nil {
+		return s == nil
+	}
+	for name := range other.byName {
+		if _, isNamed := s.byName[name]; !isNamed {
+			return false
+		}
+	}
+	return true
+}
+
 // Registry knows the kinds that a queue's workers run, or have run within Patience.
 type Registry struct {
 	queue *ledger.Queue

@@ -151,6 +151,7 @@ func (l *Lease) End(a Ack) {
 	q := l.queue()
 	l.ended = true
 	l.holder.inWork--
+	l.holder.ActiveAt = q.Now.Elapsed
 	delete(l.set.byKey, l.Key())
 	l.trackOverdue()
 	if l.partition.IsDeleted {

@@ -18,6 +18,7 @@ type Holder struct {
 	Name          string // for timelines; "": it is in this process
 	MayFallSilent bool   // it holds the jobs of another process
 	HasLeft       bool
+	ActiveAt      int64 // when its last lease or its last wait for one has ended, by Clock.Elapsed
 
 	inWork   int    // its leases
 	silences uint32 // its leases that have ended without an acknowledgement

@@ -227,6 +227,7 @@ func (l *Lease) noteEnd(a Ack) {
 		ended = q.Now.Sub(q.Clock.Began)
 	}
 	l.set.totals.Times.Run.Observe(ended - l.started)
+	l.set.core.NoteRun(ended - l.started)
 	if l.kind != nil {
 		l.kind.Run.Observe(ended - l.started)
 	}

@@ -32,6 +32,8 @@ import (
 type Core interface {
 	// NoteLeaseEnd tells the queue that a lease has ended. mayUnblock says that a waiting request may get a job because of it.
 	NoteLeaseEnd(mayUnblock bool)
+	// NoteRun tells the queue how long an attempt has taken.
+	NoteRun(took time.Duration)
 	// NoteUnpinned tells the queue that a job's handler has no transaction under way any more.
 	NoteUnpinned(job ledger.Key)
 	// AnnounceEnd tells the callers of Wait that a job has ended, although it is still in work.

@@ -44,6 +44,7 @@ type Member struct {
 	paceAt     time.Time  // when that fires
 	kinds      *kinds.Set // nil: it takes all
 	draining   bool       // it acquires no more
+	hasAsked   bool       // for a job, and its workers have not stopped since
 
 	wish      wish              // zero until its settings count
 	deferred  *deferredSettings // nil once they are applied
@@ -158,6 +159,7 @@ func (m *Member) StopAcquiring() {
 
 func (m *Member) stopAcquiring() {
 	m.draining = true
+	m.hasAsked = false
 	m.setKinds(nil)
 	m.set.cancelRequests(func(r *Request) bool { return r.member == m })
 	m.set.queue.Clock.Cancel(&m.paceTimer)

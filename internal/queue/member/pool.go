@@ -27,6 +27,7 @@ func (pool *Pool) Drain() {
 	defer s.queue.Mu.Unlock()
 	s.queue.Begin()
 	pool.draining = true
+	pool.member.hasAsked = false
 	s.cancelRequests(func(r *Request) bool { return r.pool == pool })
 	pool.limit.Drain()
 }

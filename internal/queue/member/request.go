@@ -73,6 +73,7 @@ func (r *Request) submit() bool {
 		return false
 	}
 	r.member.applyDeferred()
+	r.member.hasAsked = true
 	s.requests = append(s.requests, r)
 	s.gatherer.arrive()
 	mustWake := !s.wakeAsked
@@ -139,6 +140,7 @@ func (r *Request) cancel() {
 		l.End(lease.Ack{Type: lease.Return})
 		r.member.pacer.Undo()
 	}
+	r.member.holder.ActiveAt = s.queue.Now.Elapsed
 	r.leases = nil
 	r.ended = true
 	r.done <- struct{}{}

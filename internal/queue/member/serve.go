@@ -18,14 +18,11 @@ import (
 // BeginRound notes that a round has begun, so that a request that arrives from now on asks for another round.
 func (s *Set) BeginRound() {
 	s.wakeAsked = false
-	s.hasIdled = false
+	s.drained = slices.Delete(s.drained, 0, len(s.drained))
 	if s.wishes.recheckAt <= s.queue.Now.Elapsed {
 		s.updateSettings()
 	}
 }
-
-// HasIdled reports whether a request has found no further job in this round.
-func (s *Set) HasIdled() bool { return s.hasIdled }
 
 // maxIdleJobs limits what one request counts in Idle, since a client may ask for any number.
 const maxIdleJobs = 10_000
@@ -82,7 +79,7 @@ func (s *Set) Serve(choose Chooser) (hasAttempts bool) {
 			isDrained := r.fill(choose)
 			if isDrained {
 				drained = r.member
-				s.hasIdled = true
+				s.drained = append(s.drained, drained)
 			}
 		}
 		if len(r.leases) == 0 {

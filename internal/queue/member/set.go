@@ -18,6 +18,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/gather"
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
@@ -53,14 +54,17 @@ type Set struct {
 	requests  []*Request // waiting, oldest first
 	serving   []*Request // their attempts are being committed
 	wakeAsked bool       // a round has been asked for since the last one began
-	hasIdled  bool       // see HasIdled
+	drained   []*Member  // they have found no further job in this round
 	gatherer  gatherer
+
+	breakTimer wheel.Timer // see MayStartMore
 }
 
 // NewSet returns a set without members.
 func NewSet(q *ledger.Queue, core Core, leases *lease.Set, registry *kinds.Registry, candidates *poison.Candidates) *Set {
 	s := &Set{queue: q, core: core, leases: leases, kinds: registry, poison: candidates, members: map[*Member]struct{}{}}
 	s.gatherer.waiter = gather.NewWaiter()
+	s.breakTimer.Init(q.Wake)
 	s.wishes.timer.Init(q.Wake)
 	s.wishes.recheckAt = ledger.Never
 	return s
@@ -110,6 +114,7 @@ func (s *Set) LeaveAll() {
 		m.leave(true)
 	}
 	s.queue.Clock.Cancel(&s.wishes.timer)
+	s.queue.Clock.Cancel(&s.breakTimer)
 }
 
 // CheckNotOpenOn returns an error if a member other than a session works on one of the topics.

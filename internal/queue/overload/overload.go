@@ -4,6 +4,9 @@
 // A new job waits for the ready jobs that no idle worker is about to take, and one of those starts in each interval of the queue's Pace.
 // For example, 8 workers and jobs of 100 ms give an interval of 12.5 ms, so 80 ready jobs are a wait of 1 s. That knows of an overload
 // when it begins, where the wait of the oldest job would show it only one wait later. The oldest job decides only while no job starts.
+//
+// MaxWait refuses only for jobs that workers will start without the help of a new one. So it refuses nothing while the queue has no
+// worker, and it leaves out the jobs that idle workers cannot start; see BusyPeriod.
 package overload
 
 import (
@@ -18,8 +21,20 @@ type Census struct {
 	Open, Ready int64
 	// InWork counts the jobs that workers have, and Idle the jobs that waiting workers could take now.
 	InWork, Idle int64
-	// OldestReady is how long the oldest ready job has waited. It is needed only if Pace.HasStalled.
+	// OldestReady is how long the oldest ready job has waited. It is needed only if Workload.HasStalled.
 	OldestReady time.Duration
+	HasWorkers  bool
+}
+
+// Workload is what a queue remembers of its workers.
+type Workload struct {
+	Pace Pace
+	Busy BusyPeriod
+}
+
+// HasStalled reports whether the workers have been busy for longer than limit without starting a job.
+func (w *Workload) HasStalled(limit time.Duration, now time.Time) bool {
+	return min(w.Busy.lasts(now), now.Sub(w.Pace.lastStart)) > limit
 }
 
 // Bounds are a queue's name and limits. A limit of 0 is none.
@@ -52,25 +67,26 @@ const (
 )
 
 // Read returns how many more jobs fit under the tighter of the bounds.
-func (b Bounds) Read(c Census, pace *Pace, now time.Time) bound.Reading {
+func (b Bounds) Read(c Census, w *Workload, now time.Time) bound.Reading {
 	reading := bound.Reading{Room: bound.Unlimited, Full: b.FullError(), HoldsFor: longestHold}
-	interval := pace.Interval(c, now)
+	interval := w.Pace.Interval(c, w.Busy.lasts(now))
+	c.Ready = max(c.Ready-w.Busy.unstartable(b.MaxWait, now), 0)
 	if b.MaxOpenJobs > 0 {
 		reading.Room = b.MaxOpenJobs - c.Open
 	}
-	if b.MaxWait > 0 {
-		if pace.HasStalled(b.MaxWait, now) && c.OldestReady > b.MaxWait {
+	if b.MaxWait > 0 && c.HasWorkers {
+		if c.Ready > 0 && w.HasStalled(b.MaxWait, now) && c.OldestReady > b.MaxWait {
 			return bound.Reading{Full: b.waitError(), HoldsFor: longestHold} // nothing tells when the next job will start
 		}
 		if room := roomForWait(b.MaxWait, interval, c); room < reading.Room {
 			reading.Room = room
 			reading.Full = b.waitError()
 		}
-		if reading.Room > 0 {
+	}
+	if b.MaxWait > 0 && reading.Room > 0 {
+		reading.HoldsFor = shortestHold
+		if w.Pace.runTime.isKnown() {
 			reading.HoldsFor = min(max(b.MaxWait/10, shortestHold), longestHold)
-		}
-		if reading.Room > 0 && !pace.isKnown() {
-			reading.HoldsFor = shortestHold
 		}
 	}
 

@@ -29,6 +29,11 @@ func LoadOf(p *ledger.Partition) (load Load) {
 	return load
 }
 
+// Offered counts the ready jobs of a recovered partition that a round offers to its workers.
+func Offered(p *ledger.Partition) int64 {
+	return countIn(p, jobtable.Ready, jobtable.PoisonCandidate, jobtable.Fresh, jobtable.Unclassified)
+}
+
 // countIn returns the number of a partition's jobs that have one of the states.
 func countIn(p *ledger.Partition, states ...jobtable.State) (n int64) {
 	for _, state := range states {

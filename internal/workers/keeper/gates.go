@@ -3,7 +3,6 @@ package keeper
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -29,7 +28,7 @@ const (
 
 // gates has the gates of the queues that a client has opened, or has enqueued into.
 type gates struct {
-	byTopic atomic.Pointer[map[string]topicGates] // it is replaced under mu
+	byTopic sync.Map // the topicGates of each topic; it changes under mu
 	mu      sync.Mutex
 }
 
@@ -40,10 +39,9 @@ type topicGates struct {
 }
 
 func (g *gates) of(topic string) topicGates {
-	if byTopic := g.byTopic.Load(); byTopic != nil {
-		return (*byTopic)[topic]
-	}
-	return topicGates{}
+	value, _ := g.byTopic.Load(topic)
+	t, _ := value.(topicGates)
+	return t
 }
 
 // Gates returns the gates that a record for the topic must pass, or nil. isExact says that their room is a keeper's
@@ -75,13 +73,7 @@ func (c *Client) gateFor(queue, topic string) *remoteGate {
 		all = append(all, r.gate)
 	}
 	t.set = bound.NewSet(all...)
-
-	byTopic := map[string]topicGates{}
-	if old := c.gates.byTopic.Load(); old != nil {
-		maps.Copy(byTopic, *old)
-	}
-	byTopic[topic] = t
-	c.gates.byTopic.Store(&byTopic)
+	c.gates.byTopic.Store(topic, t)
 	return added
 }
 

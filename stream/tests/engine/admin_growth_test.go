@@ -16,7 +16,7 @@ import (
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
-// Creating a topic and opening a queue on it, with all that follows in the background, allocates no more among many
+// Creating a topic and opening a bounded queue on it, with all that follows in the background, allocates no more among many
 // others than among few.
 func TestCreatingIsLinear(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -30,7 +30,7 @@ func TestCreatingIsLinear(t *testing.T) {
 			name := fmt.Sprint("t", i)
 			kit.Check(t, eng.Admin().CreateTopic(ctx, name, stream.TopicConfig{Retention: time.Hour}))
 			kit.Check(t, eng.Admin().SetOffsets(ctx, "group-"+name, stream.Offsets{rig.TP(name, 0): {}}))
-			kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: name, Topics: []string{name}}))(t)
+			kit.Must(eng.NewQueue(ctx, stream.QueueConfig{Group: name, Topics: []string{name}, MaxOpenJobs: 10}))(t)
 			synctest.Wait()
 		}
 		const few, many, sample = 20, 200, 10
@@ -122,7 +122,7 @@ func BenchmarkCreate(b *testing.B) {
 	for _, c := range []struct {
 		kind string
 		n    int
-	}{{"topics", 1000}, {"topics", 10_000}, {"queues", 100}, {"queues", 1000}} {
+	}{{"topics", 1000}, {"topics", 10_000}, {"queues", 100}, {"queues", 1000}, {"bounded-queues", 500}, {"bounded-queues", 5000}} {
 		b.Run(fmt.Sprint(c.kind, "=", c.n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -130,8 +130,12 @@ func BenchmarkCreate(b *testing.B) {
 				for i := range c.n {
 					name := fmt.Sprint("t", i)
 					kit.Check(b, eng.Admin().CreateTopic(b.Context(), name, stream.TopicConfig{Retention: time.Hour}))
-					if c.kind == "queues" {
-						kit.Must(eng.NewQueue(b.Context(), stream.QueueConfig{Group: name, Topics: []string{name}}))(b)
+					config := stream.QueueConfig{Group: name, Topics: []string{name}}
+					if c.kind == "bounded-queues" {
+						config.MaxOpenJobs = 10
+					}
+					if c.kind != "topics" {
+						kit.Must(eng.NewQueue(b.Context(), config))(b)
 					}
 				}
 				kit.Check(b, eng.Close())

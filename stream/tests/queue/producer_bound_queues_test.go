@@ -203,6 +203,8 @@ func TestHandlerPassesTheBoundOfATopic(t *testing.T) {
 func TestMaxWaitWhileNoJobStarts(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{MaxWait: 10 * time.Second, PerKey: 1, Lease: time.Hour})
+		r.enqueue("other key", "first")
+		r.receive(q, 1, "first#1")
 		r.ok(errors.Join(r.tryJob("later", stream.NotBefore(time.Now().Add(time.Hour))), r.tryJob("a"), r.tryJob("b")))
 		kit.Advance(10 * time.Second)
 		full := r.asFull(r.tryJob("refused"))
@@ -233,13 +235,11 @@ func (r *queueRig) runOverload(o overload, duration time.Duration) (result overl
 	random := kit.Rand(r.t)
 	var mu sync.Mutex
 	var waits []time.Duration
-	stop := r.run(r.queue(o.config), func(_ context.Context, d *stream.Delivery) error {
+	stop := r.run(r.queue(o.config), func(ctx context.Context, d *stream.Delivery) error {
 		mu.Lock()
 		waits = append(waits, time.Since(d.Timestamp))
 		mu.Unlock()
-		jobTime, err := time.ParseDuration(string(d.Value))
-		time.Sleep(jobTime)
-		return err
+		return sleepAsTold(ctx, d)
 	})
 
 	p := r.failing()
@@ -282,16 +282,19 @@ func TestMaxWaitUnderLoad(t *testing.T) {
 		"half the rate": {paced, time.Millisecond, 20, 0.5},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
-				got := r.runOverload(o, 30*time.Second)
-				t.Logf("%+v", got)
-				switch {
-				case o.factor < 1 && got.refused > 0:
-					t.Errorf("%d jobs are refused below the capacity", got.refused)
-				case o.factor > 1 && (got.p99 > 2500*time.Millisecond || got.p99 < 700*time.Millisecond || got.throughput < 0.9):
-					t.Errorf("a p99 of %v, at %.2f of the capacity", got.p99, got.throughput)
-				}
-			})
+			withQueueRig(t, 0, func(t *testing.T, r *queueRig) { r.checkOverload(o) })
 		})
+	}
+}
+
+// checkOverload expects no refusal below the capacity. Above it, it expects a wait near 1 s, and busy workers.
+func (r *queueRig) checkOverload(o overload) {
+	got := r.runOverload(o, 30*time.Second)
+	r.t.Logf("%+v", got)
+	switch {
+	case o.factor < 1 && got.refused > 0:
+		r.t.Errorf("%d jobs are refused below the capacity", got.refused)
+	case o.factor > 1 && (got.p99 > 2500*time.Millisecond || got.p99 < 700*time.Millisecond || got.throughput < 0.9):
+		r.t.Errorf("a p99 of %v, at %.2f of the capacity", got.p99, got.throughput)
 	}
 }
