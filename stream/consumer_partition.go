@@ -150,7 +150,7 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 		}
 	}
 	err := c.startWithoutOffset(pc)
-	if err == nil && c.c.Group != "" {
+	if err == nil {
 		pc.p.NoteStart(c.c.Group, pc.position)
 	}
 	return err

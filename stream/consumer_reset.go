@@ -282,6 +282,7 @@ func (c *consumer) resetOutOfRange(pc *partitionConsumer, cause error) error {
 	} else if err := c.resetPosition(pc, cause); err != nil {
 		return err
 	}
+	pc.p.NoteStart(c.c.Group, pc.position)
 	if c.c.Reset != ResetEarliest && c.c.Reset != ResetNone {
 		c.noteReset(pc)
 	}

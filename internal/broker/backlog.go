@@ -153,7 +153,12 @@ func (p *Partition) slowestGroup(f *LogHandle) (Backlog, error) {
 	}
 	defer p.b.endCall()
 	slowest := Backlog{Offset: math.MaxInt64}
+	logStart := f.l.StartOffset()
 	err = p.b.meta.OffsetsIn(p.id, func(group string, o meta.Offset) error {
+		if o.Offset < logStart { // the group's reset policy decides where it continues
+			withoutOffset[group] = true
+			return nil
+		}
 		delete(withoutOffset, group)
 		slowest = slower(slowest, Backlog{Group: group, Offset: o.Offset, IsCommitted: true})
 		return nil

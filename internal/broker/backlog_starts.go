@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// This file says where the backlog begins for a group that has no offset in a partition. Such a group may have started at the end. It then
-// commits only after its next record, so the earlier ones must not keep that record out.
+// This file says where the backlog begins for a group that has no offset in a partition, or one before the log start. Such a group may have
+// started at the end. It then commits only after its next record, so the earlier ones must not keep that record out.
 
-// startLookupTime is how long a Kafka client may take to ask for a partition's end, after it has found no offset there.
+// startLookupTime is how long a Kafka client may take to ask for a partition's end, after it has asked for its group's offset.
 const startLookupTime = 10 * time.Second
 
 // groupStarts holds the starts in one bounded partition. They are not stored: after a restart, each group counts as having just joined.
@@ -27,7 +27,7 @@ type groupStart struct {
 	// unneeded is the offset below which the records are not its backlog even if no group has an offset. They lie before its known start,
 	// or before joinedAt and were committed by all other groups.
 	unneeded int64
-	lookedUp time.Time // when a member last found that it has no offset
+	lookedUp time.Time // when a member last looked for the offset
 }
 
 // of returns a group's start, which is at the log's end if it is new. mu is held.
@@ -63,10 +63,10 @@ func (s *groupStarts) slowest(groups map[string]bool, committed, end int64) Back
 	return slowest
 }
 
-// NoteStart says that a consumer in this process starts at a position, in place of an offset of its group.
+// NoteStart says that a consumer in this process starts at a position, in place of an offset of its group. group may be "".
 func (p *Partition) NoteStart(group string, position int64) {
 	f := p.handle.Load()
-	if f == nil || p.t.MaxBacklogBytes() <= 0 {
+	if group == "" || f == nil || p.t.MaxBacklogBytes() <= 0 {
 		return
 	}
 	p.starts.mu.Lock()
@@ -78,9 +78,9 @@ func (p *Partition) NoteStart(group string, position int64) {
 	p.noteRoom()
 }
 
-// NoteNoOffset says that a Kafka client was told that a group has no offset. The protocol does not show where it starts then. So it counts
-// as starting at any end that a client asks for about now; see NoteEndAsked.
-func (p *Partition) NoteNoOffset(group string) {
+// NoteOffsetAsked says that a Kafka client has asked for a group's offset. The protocol does not show where it starts without one. So it
+// counts as starting at any end that a client asks for about now; see NoteEndAsked.
+func (p *Partition) NoteOffsetAsked(group string) {
 	p.starts.mu.Lock()
 	defer p.starts.mu.Unlock()
 	if start := p.starts.byGroup[group]; start != nil { // otherwise the next measurement finds the group

@@ -171,9 +171,7 @@ func (c *conn) readOffset(
 		out.LeaderEpoch = o.LeaderEpoch
 		out.Metadata = &o.Metadata
 	}
-	if !ok && err == nil {
-		p.NoteNoOffset(group)
-	}
+	p.NoteOffsetAsked(group)
 	return err
 }
 

@@ -47,6 +47,22 @@ func TestGroupThatJoinsAtTheEnd(t *testing.T) {
 	})
 }
 
+// A group whose offset was deleted with the log's start skips to the end as a new one does.
+func TestGroupThatResetsToTheEnd(t *testing.T) {
+	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
+		r.takes(lines0, 4)
+		r.commit("late", lines0, 1)
+		r.commitAll("old", lines0)
+		r.ok(r.admin().DeleteRecords(r.ctx, map[stream.TopicPartition]int64{lines0: 4}))
+		kit.Advance(untilBoundsAreKnown)
+		r.takes(lines0, 4)
+		r.commitAll("old", lines0)
+		kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "late")
+		r.joinAtEnd(r.client(), "late")
+		r.takes(lines0, 4)
+	})
+}
+
 // What a deleted group has finished does not become the backlog of its successor.
 func TestGroupThatReplacesAnother(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
