@@ -201,6 +201,7 @@ func (d *delivery) run(ctx context.Context) error {
 			continue
 		case errors.Is(err, kafka.ErrFull):
 			if err := d.awaitRoom(ctx, err); err != nil {
+				p.bounds.NoteRefusal(b.topicPartition(), p.client.askerAt(d.leader, b.topicPartition()))
 				return err
 			}
 			if d.records.Count() == 0 {

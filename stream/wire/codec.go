@@ -86,18 +86,21 @@ func (d *decoder) text(last string) string {
 	return string(p)
 }
 
-func (d *decoder) skipTags() { d.hasTag(0) }
+func (d *decoder) skipTags() { d.findTag(0) }
 
-// hasTag skips the tagged fields, and reports whether one of them has the tag.
-func (d *decoder) hasTag(tag uint32) (has bool) {
+// findTag skips the tagged fields, and returns the value of the one that has the tag. The value aliases the request.
+func (d *decoder) findTag(tag uint32) (value []byte, found bool) {
 	if !d.flexible {
-		return false
+		return nil, false
 	}
 	for n := d.Uvarint(); n > 0 && d.Ok(); n-- {
-		has = d.Uvarint() == tag || has
-		d.Span(int(d.Uvarint()))
+		isWanted := d.Uvarint() == tag
+		field := d.Span(int(d.Uvarint()))
+		if isWanted {
+			value, found = field, true
+		}
 	}
-	return has
+	return value, found
 }
 
 // encoder appends responses to a buffer.

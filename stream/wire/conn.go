@@ -71,7 +71,7 @@ type conn struct {
 	fetcher    fetcher
 	queueCalls *queueCalls // nil until the connection's first call of a full queue
 
-	refused map[*broker.Partition]batchID // the last batch that a bound has refused; see checkAfterRefusal
+	refused map[*broker.Partition]refusedBatch // see checkAfterRefusal and placeOf
 
 	hasShareSessions bool // it has opened one, or taken one over
 

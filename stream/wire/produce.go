@@ -44,10 +44,11 @@ type produceCall struct {
 }
 
 type producedBatch struct {
-	topic, index int    // its place in the response
-	records      []byte // aliases the request
-	jobs         int64  // records with an id or a due time, if the topic has a queue
-	isExempt     bool   // Runnel's client says that it must pass the bounds; see bound.Tag
+	topic, index int           // its place in the response
+	records      []byte        // aliases the request
+	jobs         int64         // records with an id or a due time, if the topic has a queue
+	isExempt     bool          // Runnel's client says that it must pass the bounds; see bound.Tag
+	place        bound.PlaceID // if not 0, Runnel's client only asks for its turn, and records is ignored
 	// unsynced is the log, if the answer has to wait until that is durable up to end.
 	unsynced *broker.LogHandle
 	end      int64
@@ -105,8 +106,8 @@ func (p *produceCall) decode(h header, body []byte) error {
 			t.Partitions = append(t.Partitions, answer)
 			records := d.Span(d.length())
 			p.overhead -= len(records)
-			isExempt := d.hasTag(bound.Tag)
-			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: records, isExempt: isExempt})
+			tag, isExempt := d.findTag(bound.Tag)
+			p.batches = append(p.batches, producedBatch{topic: i, index: j, records: records, isExempt: isExempt, place: bound.DecodePlace(tag)})
 		}
 		d.skipTags()
 	}
@@ -144,6 +145,10 @@ func (c *conn) produce(h header, body []byte) error {
 	var failure error
 	for i := range p.batches {
 		b := &p.batches[i]
+		if b.place != 0 {
+			c.askForTurn(p, b)
+			continue
+		}
 		err := c.appendBatch(p, b)
 		if err != nil {
 			p.fail(b, err)

@@ -25,9 +25,18 @@ func idOf(bt batch.Batch) batchID {
 	return batchID{bt.ProducerID(), bt.ProducerEpoch(), bt.BaseSequence()}
 }
 
+// refusedBatch is the last batch with a producer id that a bound has refused in a partition.
+type refusedBatch struct {
+	batchID
+	checksum uint32
+	// place is 0 until the batch comes again. That shows that its producer waits for room, and has not given the records up.
+	place bound.PlaceID
+}
+
 // passBounds takes a batch through the gates of its partition. The caller settles the ticket after the append.
 func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHandle) (bound.Ticket, error) {
 	bt := batch.Batch(b.records)
+	place := c.placeOf(p, bt)
 	if err := c.checkAfterRefusal(p, f, bt); err != nil {
 		return bound.Ticket{}, err
 	}
@@ -36,22 +45,55 @@ func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHa
 		return bound.Ticket{}, nil
 	}
 	load := bound.Load{Records: int64(bt.Count()), Bytes: int64(len(bt))}
-	if ticket, ok := gates.Take(load); ok {
-		return ticket, nil
+	if place == 0 { // a batch with a place has to leave the line
+		if ticket, ok := gates.Take(load); ok {
+			return ticket, nil
+		}
 	}
 
 	// The log answers a duplicate and a wrong sequence, without growing. A transaction is checked only at its first batch.
 	if b.isExempt || !f.IsNext(bt) || (bt.Transactional() && p.Topic().HasPassedBounds(bt.ProducerID())) {
 		return gates.Force(load), nil
 	}
-	ticket, err := gates.Try(c.ctx, load)
+	ticket, err := c.tryBounds(gates, load, place)
 	if err != nil && bt.ProducerID() >= 0 {
 		if c.refused == nil {
-			c.refused = map[*broker.Partition]batchID{}
+			c.refused = map[*broker.Partition]refusedBatch{}
 		}
-		c.refused[p] = idOf(bt)
+		c.refused[p] = refusedBatch{idOf(bt), bt.CRC(), place}
 	}
 	return ticket, err
+}
+
+func (c *conn) tryBounds(gates *bound.Set, load bound.Load, place bound.PlaceID) (bound.Ticket, error) {
+	if place == 0 {
+		return gates.Try(c.ctx, load)
+	}
+	return gates.TryInLine(c.ctx, load, place)
+}
+
+// placeOf returns the place in line of a batch that has been refused before, and otherwise 0.
+func (c *conn) placeOf(p *broker.Partition, bt batch.Batch) bound.PlaceID {
+	refused, wasRefused := c.refused[p]
+	switch {
+	case !wasRefused || refused.batchID != idOf(bt):
+		return 0
+	case refused.place == 0 && refused.checksum == bt.CRC():
+		return bound.NewPlaceID()
+	}
+	return refused.place // Runnel's client takes records out of a waiting batch when their contexts end
+}
+
+// askForTurn answers an entry of a request that has a place instead of a batch.
+func (c *conn) askForTurn(call *produceCall, b *producedBatch) {
+	b.records = nil
+	p, err := c.partitionOf(call, b)
+	if err == nil {
+		err = p.Gates().AskForTurn(c.ctx, b.place)
+	}
+	if err != nil {
+		call.fail(b, err)
+	}
 }
 
 // checkAfterRefusal keeps a batch from overtaking the refused one that its producer has sent before it. The log does that too, but only
