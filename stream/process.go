@@ -25,8 +25,8 @@ import (
 // group, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before each retry doubles from
 // 100 ms to 1 s.
 //
-// If an output is full, a record waits up to 5 s for room. It then fails with ErrFull, which also aborts the transaction. The topics that
-// Process reads itself are never full for it.
+// If an output is full, a record waits up to 5 s for room. It then fails with ErrFull, which also aborts the transaction. Process calls
+// fn with those records again when its turn for room has come. The topics that Process reads itself are never full for it.
 //
 // A panic in fn is not recovered: Process aborts the transaction, and the panic propagates to the caller of Process.
 //
@@ -76,7 +76,7 @@ func (e *Engine) Process(
 	c.Consumer.ManualCommit = true
 	c.Consumer.Isolation = ReadCommitted
 
-	terms := bound.Terms{OwnTopics: c.Consumer.Topics, Patience: bound.LoopPatience}
+	terms := bound.Terms{OwnTopics: c.Consumer.Topics, Patience: bound.LoopPatience(c.Producer.TransactionTimeout), Turns: new(bound.Turns)}
 	p, err := e.NewProducer(terms.Mark(ctx), c.Producer)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (e *Engine) Process(
 	driver.consumer = co.(*consumer)
 
 	loop := client.Process{
-		Driver: driver, DrainTimeout: c.DrainTimeout, OnTxnEnd: c.OnTxnEnd,
+		Driver: driver, Turns: terms.Turns, DrainTimeout: c.DrainTimeout, OnTxnEnd: c.OnTxnEnd,
 		Logger: e.o.Logger, Notices: &e.notices, Group: c.Consumer.Group, ID: kafka.Printable(c.Producer.TransactionalID),
 		MaxRecords: client.PollLimit(c.MaxRecords), TxnTimeout: cmp.Or(c.Producer.TransactionTimeout, txn.DefaultTimeout),
 		MaxPollInterval: driver.consumer.c.MaxPollInterval,
@@ -181,6 +181,8 @@ func (d *processDriver) Input() client.Spans {
 	}
 	return spans
 }
+
+func (d *processDriver) Assignment() []TopicPartition { return d.consumer.Assignment() }
 
 func (d *processDriver) Begin(ctx context.Context) error {
 	if d.consumer.retriesReset(d.to) {

@@ -26,9 +26,15 @@ type Terms struct {
 	Turns *Turns
 }
 
-// LoopPatience is the Patience of a loop that runs transactions. A transaction holds up the readers of its other topics while it waits,
-// so the loop soon aborts it, and waits for its turn outside of a transaction.
-const LoopPatience = 5 * time.Second
+// LoopPatience returns the Patience of a loop whose producer has a TransactionTimeout, which may be 0. A transaction holds up the readers
+// of its other topics while it waits, so the loop soon aborts it, and waits for its turn outside of a transaction.
+func LoopPatience(txnTimeout time.Duration) time.Duration {
+	const longest = 5 * time.Second
+	if txnTimeout <= 0 {
+		return longest
+	}
+	return min(longest, txnTimeout/2) // a timeout would hide the refusal
+}
 
 type termsKey struct{}
 

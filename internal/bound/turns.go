@@ -12,10 +12,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// AskInterval is the longest that a loop should pause between two calls of Turns.Ask.
-const AskInterval = 500 * time.Millisecond
-
-var askBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: AskInterval}
+// askBackoff gives the pauses between the questions about one topic.
+var askBackoff = kafka.Backoff{First: 10 * time.Millisecond, Longest: 500 * time.Millisecond}
 
 // Turns lets one of Runnel's own loops wait for room between its attempts, since it cannot wait long within one. It outlasts the loop's
 // transactions and producers, which get it in their Terms.
@@ -34,9 +32,12 @@ type Turns struct {
 
 // refusedTopic is a topic in which the loop waits. A turn in one of its lines is enough, as a transaction is checked once for a topic.
 type refusedTopic struct {
-	asks    map[line]func(context.Context) error
-	hasTurn bool
-	isInUse bool // the last Ask has reported true
+	asks      map[line]func(context.Context) error
+	refusedAt time.Time
+	asked     int
+	askAt     time.Time // when to ask again
+	hasTurn   bool
+	isInUse   bool // the last Ask has reported true
 }
 
 // line is where a record was refused: at gates in this process, or else in a partition of a server.
@@ -55,7 +56,7 @@ func (t *Turns) noteRefusal(topic string, where line, ask func(context.Context, 
 		t.mu.topics = map[string]*refusedTopic{}
 	}
 	if t.mu.topics[topic] == nil {
-		t.mu.topics[topic] = &refusedTopic{asks: map[line]func(context.Context) error{}}
+		t.mu.topics[topic] = &refusedTopic{asks: map[line]func(context.Context) error{}, refusedAt: time.Now()}
 	}
 	if asks := t.mu.topics[topic].asks; asks[where] == nil {
 		id := NewPlaceID()
@@ -74,7 +75,7 @@ func (t *Turns) lets(topic string) bool {
 	return refused != nil && refused.isInUse
 }
 
-// Refused returns the topics that have refused a record, and whose turn has not been used yet.
+// Refused returns the topics that have refused a record, until Done.
 func (t *Turns) Refused() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,55 +99,77 @@ func (t *Turns) Ask(ctx context.Context, topics ...string) bool {
 	return mayWrite
 }
 
-// askIn reports whether the wait for one topic is over.
+// askIn reports whether the wait for one topic is over. It asks the bounds only if that is due.
 func (t *Turns) askIn(ctx context.Context, topic string) bool {
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	refused := t.mu.topics[topic]
 	if refused == nil || refused.hasTurn {
-		t.mu.Unlock()
 		return true
 	}
+	if time.Now().Before(refused.askAt) {
+		return false
+	}
+	refused.asked++
+	refused.askAt = time.Now().Add(askBackoff.After(refused.asked))
 	asks := slices.Collect(maps.Values(refused.asks))
+
 	t.mu.Unlock()
-
-	for _, ask := range asks {
-		err := ask(ctx)
-		if errors.Is(err, kafka.ErrFull) || (err != nil && ctx.Err() != nil) {
-			continue
-		}
-		t.mu.Lock()
-		refused.hasTurn = err == nil
-		if err != nil {
-			delete(t.mu.topics, topic)
-		}
-		t.mu.Unlock()
-		return true
-	}
-	return false
-}
-
-// Await asks for all refused topics, until Ask reports true, a time has passed, or ctx ends.
-func (t *Turns) Await(ctx context.Context, limit time.Duration) bool {
-	end := time.Now().Add(limit)
-	for asks := 1; !t.Ask(ctx, t.Refused()...); asks++ {
-		left := time.Until(end)
-		if left <= 0 || !chans.Sleep(ctx, min(askBackoff.After(asks), left)) {
-			return false
-		}
+	err := askEach(ctx, asks)
+	t.mu.Lock()
+	switch {
+	case err == nil:
+		refused.hasTurn = true
+	case errors.Is(err, kafka.ErrFull), ctx.Err() != nil:
+		return false
+	case time.Since(refused.refusedAt) < askBackoff.Longest: // a bound that refuses and cannot be asked must not make the loop spin
+		return false
+	default:
+		delete(t.mu.topics, topic)
 	}
 	return true
 }
 
-// Done ends the turns that Ask has reported.
-func (t *Turns) Done() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.mu.topics, func(_ string, refused *refusedTopic) bool { return refused.isInUse })
+// askEach returns the first answer that is no refusal, or else the last.
+func askEach(ctx context.Context, asks []func(context.Context) error) (err error) {
+	for _, ask := range asks {
+		if err = ask(ctx); !errors.Is(err, kafka.ErrFull) {
+			break
+		}
+	}
+	return err
 }
 
-// Forget ends all turns and waits, when the refused records no longer need room.
-func (t *Turns) Forget() {
+// Shorten returns a pause that ends no later than when Ask is due for one of some topics.
+func (t *Turns) Shorten(pause time.Duration, topics ...string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	clear(t.mu.topics)
+	for _, topic := range topics {
+		if refused := t.mu.topics[topic]; refused != nil && !refused.hasTurn {
+			pause = min(pause, time.Until(refused.askAt))
+		}
+	}
+	return pause
+}
+
+// Await calls Ask until that reports true, a time has passed, or ctx ends.
+func (t *Turns) Await(ctx context.Context, limit time.Duration, topics ...string) bool {
+	end := time.Now().Add(limit)
+	for !t.Ask(ctx, topics...) {
+		left := time.Until(end)
+		if left <= 0 || ctx.Err() != nil {
+			return false
+		}
+		chans.Sleep(ctx, t.Shorten(min(left, askBackoff.Longest), topics...))
+	}
+	return true
+}
+
+// Done ends the turns and the waits in some topics, whose records have been written, or no longer need room.
+func (t *Turns) Done(topics ...string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, topic := range topics {
+		delete(t.mu.topics, topic)
+	}
 }

@@ -7,6 +7,7 @@
 //	process.go        the loop of Process, over a ProcessDriver
 //	process_call.go   one call of its function, and when that call's context ends
 //	process_batch.go  how many records the next call gets
+//	process_turn.go   how it waits for room in a full output
 //	outcome.go        what has become of a transaction
 //	queue_run.go      Queue.Run over a QueueDriver: workers, and the steps of a stop
 //	queue_handler.go  one call of a handler: interceptors, panics, and the acknowledgement

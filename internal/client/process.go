@@ -34,6 +34,8 @@ type ProcessDriver interface {
 	Poll(ctx context.Context, max int) (records int, err error)
 	// Input says where the records of the input are.
 	Input() Spans
+	// Assignment returns the member's partitions.
+	Assignment() []kafka.TopicPartition
 	// Begin opens the transaction.
 	Begin(ctx context.Context) error
 	// Transform calls the application's function. The transaction calls onSend before it takes records or offsets.
@@ -59,6 +61,7 @@ type ProcessDriver interface {
 // Process is the loop of one call of Client.Process. Set the exported fields, and call Run.
 type Process struct {
 	Driver       ProcessDriver
+	Turns        Turns            // of the driver's producer
 	DrainTimeout time.Duration    // 0: the end of the context aborts at once
 	OnTxnEnd     func(TxnOutcome) // may be nil
 	// Permanent lists the errors of this backend that are not worth a retry, in addition to those common to all backends.
@@ -81,6 +84,7 @@ type Process struct {
 	longCallAfter int             // the number of timeouts after which the next call is a long one
 	failures      int             // since the last commit
 	outcome       TxnOutcome      // of the running transaction
+	refused       refusedInput
 }
 
 // Run processes one input after the other, until ctx ends or an error is permanent. The caller then closes the producer,
@@ -118,6 +122,10 @@ func (p *Process) runOnce(ctx, txnCtx context.Context) error {
 		return nil
 	}
 	defer p.Driver.DropInput()
+	if !p.awaitTurn(ctx) {
+		p.Driver.SeekBack()
+		return ctx.Err()
+	}
 
 	failure := p.Driver.Begin(ctx)
 	if failure == nil {
@@ -125,7 +133,11 @@ func (p *Process) runOnce(ctx, txnCtx context.Context) error {
 	}
 	if failure == nil && err == nil {
 		p.failures = 0
+		p.endTurn()
 		return nil
+	}
+	if errors.Is(failure, kafka.ErrFull) {
+		p.noteRefusal(ctx)
 	}
 
 	logger := p.Logger.With("group", kafka.Printable(p.Group), "records", p.Driver.Input().String())

@@ -46,6 +46,7 @@ func (s *script) Poll(context.Context, int) (int, error) {
 }
 
 func (s *script) Input() Spans                            { return nil }
+func (s *script) Assignment() []kafka.TopicPartition      { return nil }
 func (s *script) Begin(context.Context) error             { return s.call("begin") }
 func (s *script) Transform(context.Context, func()) error { return s.call("fn") }
 func (s *script) SendOffsets(context.Context) error       { return nil }

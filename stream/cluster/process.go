@@ -26,7 +26,7 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 	cfg.Consumer.ManualCommit = true
 	cfg.Consumer.Isolation = stream.ReadCommitted
 
-	terms := bound.Terms{OwnTopics: cfg.Consumer.Topics, Patience: bound.LoopPatience}
+	terms := bound.Terms{OwnTopics: cfg.Consumer.Topics, Patience: bound.LoopPatience(cfg.Producer.TransactionTimeout), Turns: new(bound.Turns)}
 	p, err := c.NewProducer(terms.Mark(ctx), cfg.Producer)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (c *clusterClient) Process(ctx context.Context, cfg stream.ProcessConfig, f
 	driver.consumer = co.(*consumer)
 
 	loop := client.Process{
-		Driver: driver, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
+		Driver: driver, Turns: terms.Turns, DrainTimeout: cfg.DrainTimeout, OnTxnEnd: cfg.OnTxnEnd,
 		Permanent:   []error{ErrAccessDenied, ErrForgottenTxn, kafka.ErrUnsupported},
 		IsOnCluster: true,
 		Logger:      c.options.Logger, Notices: &c.notices, Group: cfg.Consumer.Group, ID: kafka.Printable(cfg.Producer.TransactionalID),
@@ -110,6 +110,8 @@ func (d *processDriver) Input() client.Spans {
 	}
 	return spans
 }
+
+func (d *processDriver) Assignment() []stream.TopicPartition { return d.consumer.Assignment() }
 
 func (d *processDriver) Begin(ctx context.Context) error {
 	if d.consumer.hasUncommittedReset(d.from) {

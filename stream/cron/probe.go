@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -16,8 +17,9 @@ type probe struct {
 }
 
 // newProducer opens a producer, and notes which backend has answered.
-func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig) (stream.Producer, error) {
-	config.FailWhenFull = true // a tick is tried again, as on a full disk, and later ticks merge with it meanwhile
+func (p *probe) newProducer(ctx context.Context, c stream.Client, config stream.ProducerConfig, turns *bound.Turns) (stream.Producer, error) {
+	config.FailWhenFull = true // a tick is tried again when its turn has come, and later ticks merge with it meanwhile
+	ctx = bound.Terms{Turns: turns}.Mark(ctx)
 	return c.NewProducer(backend.WithProbe(ctx, func(finder backend.Finder) { p.found.Store(&finder) }), config)
 }
 

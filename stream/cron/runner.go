@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -49,6 +50,7 @@ type runner struct {
 	drops    *dropLog
 
 	probe     probe
+	turns     bound.Turns
 	producer  stream.Producer // of the current session
 	began     int64           // when run was called
 	done      int64           // no tick up to this instant is owed; 0 until the first start is known
@@ -74,11 +76,21 @@ func (r *runner) run(ctx context.Context) error {
 		} else {
 			r.logger.Warn("cron: cannot enqueue the job; trying again", "error", kafka.Printable(err.Error()))
 		}
-		r.backoff = sessionBackoff.Next(r.backoff)
-		if !chans.Sleep(ctx, jitter(r.backoff)) {
+		r.pauseAfter(ctx, err)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
+}
+
+// pauseAfter waits until the next session should follow one that has failed.
+func (r *runner) pauseAfter(ctx context.Context, err error) {
+	if errors.Is(err, stream.ErrFull) && len(r.turns.Refused()) > 0 {
+		r.turns.Await(ctx, sessionBackoff.Longest, r.job.Topic)
+		return
+	}
+	r.backoff = sessionBackoff.Next(r.backoff)
+	chans.Sleep(ctx, jitter(r.backoff))
 }
 
 // session enqueues ticks with one producer, until the first error. After that the producer may be fenced, or refuse
@@ -86,7 +98,7 @@ func (r *runner) run(ctx context.Context) error {
 func (r *runner) session(ctx context.Context) error {
 	config := stream.ProducerConfig{Name: namePrefix + r.job.Name, Partitioner: stream.ManualPartitioner()}
 	var err error
-	if r.producer, err = r.probe.newProducer(ctx, r.client, config); err != nil {
+	if r.producer, err = r.probe.newProducer(ctx, r.client, config, &r.turns); err != nil {
 		return err
 	}
 	defer closeSoon(ctx, r.producer.Close) // a tick that it still holds is sent again by the next session
@@ -110,6 +122,7 @@ func (r *runner) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		r.turns.Done(r.job.Topic)
 	}
 }
 

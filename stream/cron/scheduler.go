@@ -12,6 +12,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -53,6 +54,7 @@ type Scheduler struct {
 	logger *slog.Logger
 	drops  dropLog
 	probe  probe
+	turns  bound.Turns // at full topics
 	closed chan struct{}
 
 	// turn guards the fields below. It is held across waits.

@@ -41,9 +41,9 @@ func (p *postponed) shorten(wait time.Duration) time.Duration {
 	return min(wait, time.Until(p.retryAt))
 }
 
-// retryPostponed makes the postponed entries due again, if it is time for that.
-func (s *Scheduler) retryPostponed() {
-	if p := &s.postponed; !time.Now().Before(p.retryAt) {
+// retryPostponed makes the postponed entries due again, if it is time for that, or a full topic has given the scheduler a turn.
+func (s *Scheduler) retryPostponed(hasTurn bool) {
+	if p := &s.postponed; hasTurn || !time.Now().Before(p.retryAt) {
 		s.table.putBack(p.entries)
 		p.entries = nil
 	}

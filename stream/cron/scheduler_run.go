@@ -64,11 +64,21 @@ func (s *Scheduler) pause(ctx context.Context, d time.Duration, wake <-chan stru
 
 // step enqueues some of the ticks that are due, and returns how long to wait before the next step.
 func (s *Scheduler) step(ctx context.Context) (wait time.Duration, err error) {
+	var full, called []string
+	for _, topic := range s.turns.Refused() {
+		if s.turns.Ask(ctx, topic) {
+			called = append(called, topic)
+		} else {
+			full = append(full, topic)
+		}
+	}
+	defer s.turns.Done(called...)
+
 	var isDue bool
 	err = s.view(ctx, func() {
-		s.retryPostponed()
+		s.retryPostponed(len(called) > 0)
 		wait = s.clock.until(s.table.due.next(), s.probe.inVirtualTime())
-		wait = s.postponed.shorten(wait)
+		wait = s.turns.Shorten(s.postponed.shorten(wait), full...)
 		now := s.clock.now()
 		isDue = s.table.due.next() <= now
 		s.warnOfClock(now)

@@ -102,7 +102,7 @@ func (s *Scheduler) tryUpdate(ctx context.Context, change func() error) error {
 			config := stream.ProducerConfig{
 				TransactionalID: s.topic(), DeliveryTimeout: deliveryTimeout, TransactionTimeout: client.OwnTransactionTimeout,
 			}
-			producer, err := s.probe.newProducer(ctx, s.client, config)
+			producer, err := s.probe.newProducer(ctx, s.client, config, &s.turns)
 			if err != nil {
 				return err
 			}

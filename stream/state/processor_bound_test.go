@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,8 +17,10 @@ import (
 func TestFullOutput(t *testing.T) {
 	everywhere(t, func(r *rig) {
 		r.ensure(out.Topic, stream.TopicConfig{})
+		var calls atomic.Int64
 		in := r.start(func(p *state.Processor) {
 			events.Handle(p, func(ctx ctxType, tx *state.Tx, rec record) error {
+				calls.Add(1)
 				out.Produce(tx, rec.Key, fmt.Sprint(rec.Value.N))
 				return addToSum(ctx, tx, rec)
 			})
@@ -36,6 +39,7 @@ func TestFullOutput(t *testing.T) {
 		r.send("a", 1)
 		r.send("a", 2)
 		kit.Advance(10 * time.Minute)
+		kit.Eq(r, "the handler has waited", calls.Load() <= 4, true)
 		r.wantOut()
 		kit.Contains(r, r.log.String(), "out-0 is full")
 		in.mustUpdate(func(tx *state.Tx) { sums.Put(tx, "b", 1) })

@@ -37,6 +37,8 @@ type batch struct {
 	subject      subject // of the last handler
 	hasCopy      bool    // that call has copied its subject, as late or dead
 
+	hasHandlerOutput, hasUpdateOutput bool
+
 	sealed       chan struct{} // closed when it takes no more calls
 	bytes        int
 	changes      tables.Changes

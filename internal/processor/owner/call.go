@@ -50,6 +50,10 @@ func (c *Call) keep(s subject) {
 	b.subject = s
 	b.hasCopy = c.hasCopy
 	b.hasUpdates = b.hasUpdates || s == nil
+	if len(c.output()) > 0 {
+		b.hasHandlerOutput = b.hasHandlerOutput || s != nil
+		b.hasUpdateOutput = b.hasUpdateOutput || s == nil
+	}
 	b.erasedAt = max(b.erasedAt, c.erasedAt)
 	for _, r := range c.output() {
 		b.outputBytes += outputSize(&r)

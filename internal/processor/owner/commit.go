@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -27,6 +28,7 @@ type committer struct {
 	member      stream.Consumer // of the processor's group
 	store       *follower.Store
 	outputs     expectedOutputs
+	turns       *bound.Turns
 	knownTopics map[string]bool
 
 	hasCommitted bool
@@ -72,6 +74,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	b.records = records
 	b.checkpoint.Records = records.Len()
 	b.checkpoint.Digest = digest
+	c.turns.Ask(ctx, b.outputTopics...) // an Update cannot wait for its turn, but a later one can use it
 	began := time.Now()
 	offset, err := c.transact(ctx, b)
 	c.host.txnSize.Ended(b.bytes, time.Since(began), err)
@@ -88,6 +91,7 @@ func (c *committer) commit(ctx context.Context, b *batch) error {
 	c.hasCommitted = true
 	b.subject = nil // it keeps a whole poll in memory
 	c.outputs.noteWritten(b.outputTopics)
+	c.turns.Done(b.outputTopics...)
 	c.host.Monitor.Commit(b.checkpoint.Number, b.fired)
 	c.releaseCallers(b)
 	return c.store.Advance(records, offset, b.checkpoint)

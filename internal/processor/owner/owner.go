@@ -40,6 +40,11 @@ type owner struct {
 	needsCheckpoint bool
 	failedCommits   int // in a row
 	resumeAt        time.Time
+
+	turns bound.Turns
+	// awaitedOutputs are the topics of the handlers' batch that a bound has refused with fullError. The loop waits for its turn in them.
+	awaitedOutputs []string
+	fullError      error
 }
 
 // runTerms runs terms until the instance should leave the election.
@@ -97,7 +102,7 @@ func (o *owner) transactionalConfig() stream.ProducerConfig {
 func (o *owner) termsAtBounds() bound.Terms {
 	config := &o.host.Config
 	own := slices.AppendSeq([]string{config.StateTopic(), config.DeadTopic(), config.LateTopic()}, maps.Keys(o.program.inputs))
-	return bound.Terms{OwnTopics: own, Patience: bound.LoopPatience}
+	return bound.Terms{OwnTopics: own, Patience: bound.LoopPatience(config.Producer.TransactionTimeout), Turns: &o.turns}
 }
 
 // outputInterceptor keeps the records of the state topic from an interceptor, which could change them.
@@ -125,7 +130,14 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	o.batchLimit = maxBatchCalls
 
 	b := c.failed
-	o.defersUpdates = b != nil && b.isRefused && b.hasUpdates && len(o.program.inputs) > 0
+	isFull := b != nil && errors.Is(b.err, stream.ErrFull)
+	// If both kinds of calls have output, the refused record may be either's. A batch without updates tells.
+	isUnclear := isFull && b.hasHandlerOutput && b.hasUpdateOutput
+	o.defersUpdates = isUnclear || (b != nil && b.isRefused && b.hasUpdates && len(o.program.inputs) > 0)
+	if isFull && !b.hasUpdateOutput {
+		o.awaitedOutputs = b.outputTopics
+		o.fullError = b.err
+	}
 	switch {
 	case b == nil && fault.IsAny(cause, errNewPartitions, errWallWentBack): // the term was ended only to begin anew
 	case b == nil: // no commit has failed, so a new term would meet the same cause

@@ -53,7 +53,7 @@ func (o *owner) runTerm(ctx context.Context) error {
 
 	c := &committer{
 		host: o.host, term: t, producer: o.producer, member: o.membership.Consumer, store: o.store, outputs: o.outputs,
-		knownTopics: map[string]bool{},
+		turns: &o.turns, knownTopics: map[string]bool{},
 	}
 	cause := o.serve(t, c)
 	return o.conclude(t, c, cause)
@@ -159,11 +159,31 @@ func (o *owner) serve(t *term, c *committer) error {
 	background.Go(func() { o.admitUpdates(t) })
 	background.Go(t.rollStateTopic)
 
-	if chans.Sleep(t.ctx, time.Until(o.resumeAt)) {
+	if chans.Sleep(t.ctx, time.Until(o.resumeAt)) && o.awaitTurn(t) {
 		l := &loop{host: o.host, term: t, merge: t.inputs.merge, failures: &o.failures, wallWait: o.wallWait}
 		t.end(l.run(t.ctx, o.needsCheckpoint))
 	}
 	return context.Cause(t.ctx)
+}
+
+// awaitTurn waits until the outputs that have refused the handlers' records let them pass. It reports false if the term ends first.
+func (o *owner) awaitTurn(t *term) bool {
+	if o.awaitedOutputs == nil {
+		return true
+	}
+	for !o.turns.Await(t.ctx, commitBackoff.Longest, o.awaitedOutputs...) {
+		if t.ctx.Err() != nil {
+			return false
+		}
+		o.host.Monitor.SetFailure(o.fullError) // the commit of an Update clears it
+	}
+	o.awaitedOutputs = nil
+	o.fullError = nil
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.clock.Watching = o.host.Wall() // it has not watched its inputs meanwhile
+	return true
 }
 
 func (o *owner) admitUpdates(t *term) {
