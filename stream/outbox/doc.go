@@ -6,7 +6,8 @@
 //
 //   - Each committed row is produced once, whatever crashes, and in whatever order the writers commit. Queues and
 //     ReadCommitted consumers see no other copy.
-//   - If one database transaction commits before another adds its rows, its records are produced first.
+//   - If one database transaction commits before another adds its rows, its records are produced first. The exception is a topic
+//     at a bound: its rows stay pending in their order, and those of other topics go ahead.
 //   - After a restore of the engine, the database or both, every row that the database has is in a living engine, or is
 //     produced again. A row is kept for Config.Keep after it was sent.
 //   - A row that cannot be produced stays in the table with its error, and holds up no other row. A row that waits for its topic to be
@@ -17,7 +18,7 @@
 // PostgreSQL commits ids out of order, and a restored database uses ids again. So the relay has no cursor, and knows a
 // row by its random token. A session is the life of one transactional producer, and has a random id. In each round:
 //
-//  1. The relay reads the pending rows with the lowest ids.
+//  1. The relay reads the pending rows with the lowest ids. It reads those of a full topic separately, when its turn has come.
 //  2. One transaction produces their records, and a list of their tokens to the topic _runnel_outbox. The lists of a
 //     session are numbered from 1, and compaction keeps the last one.
 //  3. The relay marks the rows with the session and the list's number.

@@ -137,6 +137,7 @@ func (s *session) retryMissingTopics(ctx context.Context, next []row) (retried b
 		s.logger.Info("outbox: the topic exists now; sending its rows", "topic", topic, "rows", rows)
 		delete(s.missingTopics, topic)
 		s.backlog.countSoon()
+		s.lanes.rewind()
 		retried = true
 	}
 	if all {

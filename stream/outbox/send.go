@@ -31,6 +31,7 @@ type message struct {
 // refusedError says that a transaction was aborted because the client refused records.
 type refusedError struct {
 	results []stream.Result // by message
+	full    error           // if a bound has refused them, and results is nil
 }
 
 func (e *refusedError) Error() string { return "the client has refused a record" }
@@ -38,7 +39,8 @@ func (e *refusedError) Error() string { return "the client has refused a record"
 // suspect reports whether a message may be the cause. The other records of a failed transaction can get its error too.
 func (e *refusedError) suspect(i int) bool { return isAny(e.results[i].Err, refusals) }
 
-// send produces and marks rows in their order, and stores the errors of those that cannot be produced.
+// send produces and marks rows in their order, and stores the errors of those that cannot be produced. It stops at a full topic, with
+// an error that matches stream.ErrFull.
 func (s *session) send(ctx context.Context, rows []row) error {
 	var failed failures
 	messages := make([]message, 0, len(rows))
@@ -50,10 +52,11 @@ func (s *session) send(ctx context.Context, rows []row) error {
 		}
 		messages = append(messages, message{row: r, decoded: record})
 	}
-	if err := s.sendMessages(ctx, messages, &failed); err != nil {
+	err := s.sendMessages(ctx, messages, &failed)
+	if err != nil && !errors.Is(err, stream.ErrFull) {
 		return err
 	}
-	return s.storeFailures(ctx, failed)
+	return cmp.Or(s.storeFailures(ctx, failed), err)
 }
 
 // decode returns the record to produce. The row may have been written with other settings, or by hand.
@@ -84,6 +87,9 @@ func (s *session) sendMessages(ctx context.Context, messages []message, failed *
 	refused, ok := errors.AsType[*refusedError](err)
 	if !ok {
 		return err
+	}
+	if refused.full != nil {
+		return refused.full
 	}
 	if len(messages) == 1 {
 		return s.judgeRefusal(ctx, messages[0], refused.results[0].Err, failed)
@@ -208,6 +214,9 @@ func (s *session) abort(ctx context.Context, tx stream.Txn, cause error) error {
 	defer cancel()
 	err := tx.Abort(ctx)
 	s.isInDoubt = err != nil
+	if errors.Is(cause, stream.ErrFull) {
+		cause = &refusedError{full: cause}
+	}
 	if _, refused := errors.AsType[*refusedError](cause); refused && err != nil {
 		return err // the producer cannot go on with the other rows
 	}

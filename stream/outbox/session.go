@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -40,6 +41,9 @@ type session struct {
 	nextOffset int64           // in listTopic, after this session's last list
 	highestID  int64           // of the rows that were sent; only for sabotage.OutboxCursor
 
+	turns bound.Turns // at full topics
+	lanes lanes
+
 	topicsCheckedAt time.Time
 	maintainedAt    time.Time
 	pruning         bool // old rows may be left
@@ -49,7 +53,7 @@ type session struct {
 
 func (s *session) run(ctx context.Context) (err error) {
 	// The new producer ends the last transaction of the old one, so the lists are final before they are read.
-	if s.producer, err = s.client.NewProducer(ctx, s.config.Producer); err != nil {
+	if s.producer, err = s.client.NewProducer(bound.Terms{Turns: &s.turns}.Mark(ctx), s.config.Producer); err != nil {
 		return err
 	}
 	defer s.closeProducer(ctx)
@@ -105,7 +109,7 @@ func (s *session) awaitRound(ctx context.Context) error {
 		sleep(ctx, min(s.config.Poll, prunePause), s.signals.notified)
 		return ctx.Err()
 	}
-	pollAt := time.Now().Add(s.config.Poll)
+	pollAt := time.Now().Add(s.turns.Shorten(s.config.Poll, s.lanes.fullTopics()...))
 	for s.nextBeat().Before(pollAt) {
 		if s.idle(ctx, s.nextBeat(), s.signals.notified) || ctx.Err() != nil {
 			return ctx.Err()
@@ -127,10 +131,23 @@ func (s *session) awaitRound(ctx context.Context) error {
 
 // round sends the next pending rows. more reports whether the next round should start at once.
 func (s *session) round(ctx context.Context) (more bool, err error) {
-	rows, more, err := s.tables.readPending(ctx, s.rowLimit, s.config.Producer.MaxMessageBytes)
+	if len(s.lanes.full) > 0 {
+		return s.roundInLanes(ctx)
+	}
+	rows, more, err := s.tables.readPending(ctx, rowFilter{}, s.rowLimit, s.config.Producer.MaxMessageBytes)
 	if err != nil {
 		return false, fmt.Errorf("read the pending rows: %w", err)
 	}
+	more, err = s.sendFirst(ctx, rows, more)
+	if s.openLanes(err) {
+		return true, nil
+	}
+	return more, err
+}
+
+// sendFirst sends as many of some rows as fit into a transaction. more says that other rows follow them. hasMore reports whether rows are
+// left.
+func (s *session) sendFirst(ctx context.Context, rows []row, more bool) (hasMore bool, _ error) {
 	if sabotage.On(sabotage.OutboxCursor) {
 		rows = slices.DeleteFunc(rows, func(r row) bool { return r.id <= s.highestID })
 	}
@@ -184,6 +201,7 @@ func (s *session) maintain(ctx context.Context) (err error) {
 			return err
 		}
 		s.maintainedAt = now
+		s.lanes.rewind() // check, or a program's own SQL, may have made old rows pending again
 		// A row whose list is lost must be found before it is pruned.
 		s.pruning = !s.membership.awaitsAnEngine()
 	}

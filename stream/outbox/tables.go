@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -82,15 +83,15 @@ func (t tables) firstOf(key, query string) string {
 	return fmt.Sprintf("%s IN (%s LIMIT %d)", key, query, rowsPerChange)
 }
 
-// readPending returns the pending rows with the lowest ids: at most limit, and none after the one that fills maxBytes.
+// readPending returns the pending rows with the lowest ids that pass a filter: at most limit, and none after the one that fills maxBytes.
 // It leaves a record above maxRecordBytes in the database. more reports whether other rows may be pending.
-func (t tables) readPending(ctx context.Context, limit, maxRecordBytes int) (rows []row, more bool, err error) {
+func (t tables) readPending(ctx context.Context, only rowFilter, limit, maxRecordBytes int) (rows []row, more bool, err error) {
 	// The limit is in a subquery for the reason that firstOf gives.
-	const query = `SELECT id, token, topic, length(record), CASE WHEN length(record) <= ? THEN record END
-		FROM {rows} WHERE session IS NULL AND error IS NULL ORDER BY id LIMIT (SELECT CAST(? AS INTEGER))`
+	query := `SELECT id, token, topic, length(record), CASE WHEN length(record) <= ? THEN record END
+		FROM {rows} WHERE session IS NULL AND error IS NULL` + only.condition + ` ORDER BY id LIMIT (SELECT CAST(? AS INTEGER))`
 	rows, err = selectUpTo(ctx, t, selection[row]{
 		query:  query,
-		args:   []any{maxRecordBytes, limit},
+		args:   slices.Concat([]any{maxRecordBytes}, only.args, []any{limit}),
 		fields: func(r *row) []any { return []any{&r.id, &r.token, &r.topic, &r.size, &r.record} },
 		size:   func(r *row) int { return len(r.record) },
 	})

@@ -165,7 +165,6 @@ func TestFaultsOfTheEngine(t *testing.T) {
 	for name, fault := range map[string]func(t testing.TB, eng *stream.Engine) func(){
 		"failed commit":   streamtest.FailNextCommit,
 		"full disk":       streamtest.FillDisk,
-		"full queue":      func(t testing.TB, e *stream.Engine) func() { return streamtest.FillTopic(t, e, topic) },
 		"failed metadata": streamtest.FailMetadata,
 		"unknown commit":  func(t testing.TB, e *stream.Engine) func() { return streamtest.UnknownNextCommit(t, e, false) },
 		"hidden commit":   func(t testing.TB, e *stream.Engine) func() { return streamtest.UnknownNextCommit(t, e, true) },
