@@ -134,6 +134,21 @@ func (a admin) PageJobs(ctx context.Context, name string, state JobState, from s
 	return jobs, "", err
 }
 
+// busiestKeys is how many keys Explain and the page name.
+const busiestKeys = 5
+
+func (a admin) BusiestKeys(ctx context.Context, name string) (keys []backend.BusyKey[Job], _ error) {
+	q, err := a.queue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	found, _, err := q.Reader.BusiestKeys(ctx, busiestKeys)
+	for _, key := range found {
+		keys = append(keys, backend.BusyKey[Job]{Jobs: key.Jobs, IsAtLeast: key.IsAtLeast, Job: Job{Record: ownRecord(&key.Record)}})
+	}
+	return keys, err
+}
+
 func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]backend.DeadCount, error) {
 	if err := checkJobLimit(limit); err != nil {
 		return nil, err

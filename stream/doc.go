@@ -142,8 +142,8 @@
 //
 // # Backpressure
 //
-// TopicConfig.MaxBacklogBytes, QueueConfig.MaxOpenJobs and QueueConfig.MaxWait bound a backlog without deleting from it. At a bound,
-// producers wait for room, or get a FullError with ProducerConfig.FailWhenFull.
+// TopicConfig.MaxBacklogBytes, and QueueConfig's MaxOpenJobs, MaxOpenJobsPerKey and MaxWait bound a backlog without deleting from it. At
+// a bound, producers wait for room, or get a FullError with ProducerConfig.FailWhenFull.
 //
 // # Concurrency
 //

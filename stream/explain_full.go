@@ -3,9 +3,11 @@ package stream
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue"
 )
 
 // explainFull extends the explanations of a queue that is full, and those of a group's partitions that are.
@@ -15,11 +17,36 @@ func (a admin) explainFull(ctx context.Context, name string, out []Explanation) 
 		for i := 0; i < len(out) && err == nil && reading.Room <= 0; i++ {
 			out[i].Text += "; " + reading.Full.Error()
 		}
+		a.explainKeys(ctx, q, out)
 		return
 	}
 	for i := 0; i < len(out) && ctx.Err() == nil; i++ {
 		if p, err := a.e.b.Catalog.Partition(out[i].TopicPartition); err == nil {
 			out[i].Text += a.fullClause(p)
+		}
+	}
+}
+
+// explainKeys names a queue's keys with the most open jobs, each in a partition that has some of them. Where the jobs cannot be read,
+// the explanations have the cause already.
+func (a admin) explainKeys(ctx context.Context, q *queue.Queue, out []Explanation) {
+	busiest, _, _ := q.Reader.BusiestKeys(ctx, busiestKeys)
+	settings, _ := q.Use()
+	named := map[TopicPartition][]string{}
+	for _, key := range busiest {
+		count := fmt.Sprint(key.Jobs)
+		if key.IsAtLeast {
+			count = "at least " + count
+		}
+		if limit := settings.MaxOpenJobsPerKey; limit > 0 && key.Jobs >= limit {
+			count += ", full under " + kafka.MaxOpenJobsPerKey
+		}
+		tp := key.Record.TopicPartition
+		named[tp] = append(named[tp], fmt.Sprintf("%s (%s)", kafka.QuoteKey(string(key.Record.Key)), count))
+	}
+	for i := range out {
+		if keys := named[out[i].TopicPartition]; len(keys) > 0 {
+			out[i].Text += "; keys with the most open jobs: " + strings.Join(keys, ", ")
 		}
 	}
 }

@@ -48,3 +48,11 @@ func (jobsInside) CountDead(ctx context.Context, j *Jobs, limit int) ([]backend.
 	}
 	return j.backend().CountDeadJobs(ctx, j.queue, limit)
 }
+
+// BusiestKeys implements internals.BusiestKeys.
+func (jobsInside) BusiestKeys(ctx context.Context, j *Jobs) ([]backend.BusyKey[Job], error) {
+	if err := j.check(); err != nil {
+		return nil, err
+	}
+	return j.backend().BusiestKeys(ctx, j.queue)
+}

@@ -11,16 +11,20 @@ import (
 // FullError says which bound has refused a record. It matches ErrFull. Its fields and methods are:
 //
 //	type FullError struct {
-//		Bound      string        // "MaxBacklogBytes", "MaxOpenJobs" or "MaxWait"
+//		Bound      string        // "MaxBacklogBytes", "MaxOpenJobs", "MaxOpenJobsPerKey" or "MaxWait"
 //		Limit      int64         // the value of that setting, in bytes, jobs or nanoseconds
 //		Topic      string        // with Partition, what is full under MaxBacklogBytes; otherwise ""
 //		Partition  int32
 //		Reader     string        // the queue, or the slowest group, processor or forwarder; "" if the topic has none
 //		RetryAfter time.Duration // when there should be room at the queue's recent pace; 1 s where that is not known
+//		Key        string        // the key that is full; under a queue's other bounds, one that has most of the open jobs, or ""
 //	}
 //
 //	func (e *FullError) Error() string
 //	func (e *FullError) Unwrap() error // ErrFull
+//
+// Under MaxOpenJobs and MaxWait, Key and the text of the error may name a key that is not the record's. That key is some seconds old,
+// and cut to 1024 bytes.
 type FullError = kafka.FullError
 
 // passBounds takes a record through the gates of its partition, and may wait for room. call is the scope of a ProduceAll, or nil. No lock
@@ -35,7 +39,7 @@ func (p *producer) passBounds(
 		}
 		scope = &tx.bounds
 	}
-	ticket, err := p.bounds.Admit(ctx, gates, r.Topic, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
+	ticket, err := p.bounds.AdmitWithKey(ctx, gates, r.Topic, r.Key, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
 	if err != nil && p.named != nil {
 		pp.mu.Lock()
 		defer pp.mu.Unlock()

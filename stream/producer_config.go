@@ -86,8 +86,8 @@ type ProducerConfig struct {
 	// Interceptors are called in order for each record (interceptor.classes).
 	Interceptors []ProducerInterceptor
 	// FailWhenFull makes a record fail at once with a FullError while its topic or queue is full; see TopicConfig.MaxBacklogBytes,
-	// QueueConfig.MaxOpenJobs and QueueConfig.MaxWait. By default the call waits for room until its context ends, and calls that wait
-	// get room in the order of their arrival. A produce callback never waits.
+	// QueueConfig.MaxOpenJobs, MaxOpenJobsPerKey and MaxWait. By default the call waits for room until its context ends, and calls that
+	// wait get room in the order of their arrival. A produce callback never waits.
 	FailWhenFull bool
 }
 

@@ -44,10 +44,11 @@ type QueueInfo struct {
 	// of Clients, and the workers in the queue's own process share the key "". A worker without an entry takes jobs of all kinds.
 	// Kinds is nil if no worker has an entry.
 	Kinds map[string][]string
-	// HoldLateUndos, MaxOpenJobs and MaxWait are the settings of those names in QueueConfig.
-	HoldLateUndos bool
-	MaxOpenJobs   int
-	MaxWait       time.Duration
+	// HoldLateUndos, MaxOpenJobs, MaxWait and MaxOpenJobsPerKey are the settings of those names in QueueConfig.
+	HoldLateUndos     bool
+	MaxOpenJobs       int
+	MaxWait           time.Duration
+	MaxOpenJobsPerKey int
 }
 
 // QueueClient is a member of a share group: a Kafka client that takes jobs of a queue. The client chooses both ids.
@@ -265,6 +266,8 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 		say("the queue is paused")
 	case d.Members == 0:
 		say("the queue has no worker")
+	case d.Regrouping && q.Settings.PerKey == 0 && q.Settings.MaxOpenJobsPerKey > 0:
+		say("later jobs wait while the queue reads the keys of the open ones")
 	case d.Regrouping:
 		say("later jobs wait while the new PerKey is applied to the open ones")
 	case q.Alone && s.due() > 0:

@@ -14,11 +14,11 @@ import (
 
 // QueueConfig configures a Queue. Group and Topics are required.
 //
-// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues, HoldLateUndos, MaxOpenJobs
-// and MaxWait are stored with the queue. They apply to all Queue values with that Group, and to the Kafka clients that work on the queue
-// through stream/wire. While the open values differ, the queue combines them:
+// MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues, HoldLateUndos, MaxOpenJobs,
+// MaxWait and MaxOpenJobsPerKey are stored with the queue. They apply to all Queue values with that Group, and to the Kafka clients that
+// work on the queue through stream/wire. While the open values differ, the queue combines them:
 //
-//   - the lowest PerKey, RatePerKey, MaxOpenJobs and MaxWait that is set;
+//   - the lowest PerKey, RatePerKey, MaxOpenJobs, MaxWait and MaxOpenJobsPerKey that is set;
 //   - the highest MaxAttempts, Lease, DedupWindow, KeepDead and KeepFinished, where a default counts with its meaning;
 //   - KeepValues and HoldLateUndos if any value sets them, and the newest DeadLetter that is set.
 //
@@ -147,6 +147,25 @@ type QueueConfig struct {
 	// slowly than that, as under a Rate, their pace counts instead. While no job starts, the wait is that of the oldest ready job. A job
 	// that waits for its time, its key or a signal is not ready. FullError.RetryAfter says when to try again.
 	MaxWait time.Duration
+	// MaxOpenJobsPerKey makes the queue full for one key while that many jobs of the key, in all partitions and topics, are neither
+	// finished nor dead. By default there is no limit. Records with a nil key are not limited. A call that waits for its key takes no
+	// room under the other bounds, and delays no other key.
+	//
+	// The bound is soft like MaxOpenJobs, and checks a call of ProduceAll or a transaction at the first record of each key. A
+	// transaction that has written to the queue does not wait for a key, and fails at once.
+	//
+	// It never refuses work that was accepted, or a sender whose wait would hold up other keys: the outbox, recurring jobs, processors,
+	// Process, forwarders and Kafka clients. Their jobs count, within half a second.
+	//
+	// With FullQueues, on a server as on Kafka, it applies to clients that have the queue open or use Jobs.Enqueue. A client counts its
+	// own jobs at once, and those of others after 100 ms and a round trip, so each client can fill the key's room once in that time. On
+	// Kafka, a job counts only when the keeper has copied it, and so not in or behind an open transaction. Outages and a first bound
+	// are as for MaxOpenJobs.
+	//
+	// The queue keeps a count in memory for each key that has open jobs. After a start, the first record with a key waits until the
+	// queue has counted its backlog. Without PerKey or RatePerKey, the bound makes the queue store each waiting job that has a key by
+	// itself, as it does a job with an id.
+	MaxOpenJobsPerKey int
 }
 
 const maxQueueWorkers = 100_000

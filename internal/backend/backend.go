@@ -66,6 +66,8 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob any] interface {
 	// sample of about that size. Each partition contributes its share, taken from the jobs that died first. It reads no record.
 	// Errors: kafka.ErrInvalidConfig for a limit outside 1 to 100 000.
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
+	// BusiestKeys returns a few keys that have several open jobs, the one with the most first.
+	BusiestKeys(ctx context.Context, queue string) ([]BusyKey[Job], error)
 	// ChangeJobs implements Cancel, CancelTree, RunNow and Reschedule. Only Reschedule uses at.
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
@@ -178,6 +180,15 @@ type Host[QueueConfig, Delivery any] interface {
 	// Pace returns a queue's Pace. If the queue is not open, Pace first has it read its new records, until ctx ends, because they
 	// would otherwise all count as ready.
 	Pace(ctx context.Context, queue string) (Pace, error)
+}
+
+// BusyKey is a key with its open jobs.
+type BusyKey[Job any] struct {
+	Jobs int64
+	// IsAtLeast says that it may have more, because the queue has too many jobs or keys for an exact count.
+	IsAtLeast bool
+	// Job is one of them. Only its record is set.
+	Job Job
 }
 
 // DeadCount is the number of dead jobs whose last errors are of one kind.

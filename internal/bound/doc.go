@@ -7,6 +7,8 @@
 //	caller.go   how a producer meets a bound: what is exempt, and how long it waits
 //	turns.go    how Runnel's own loops wait for room between their attempts
 //	scope.go    the records of a call or a transaction, which are checked once
+//	keygate.go  the room of each key of a queue
+//	keys.go     how a producer meets that bound
 //	wire.go     what a server and the cluster's client tell each other
 //
 // Measuring is too slow for each record. So a gate hands out the room that it has last measured, and measures again when that is used up,
@@ -20,7 +22,8 @@
 //   - A place gets its turn in that order too, but takes no room until its producer is back. So turns can exceed a bound.
 //   - A caller that waits measures again after each Gate.Changed, and after Reading.HoldsFor. So a missed call of Changed only delays it.
 //   - An exempt record neither waits nor measures.
+//   - A caller that waits for a key holds no room of a queue, and a key that is not in use takes no memory.
 //   - A gate has no goroutine, and an unused gate has no timer.
 //
-// Locks: Gate.measuring is held while the owner measures, and all other locks are leaves.
+// Locks: the measuring locks are held while the owner measures, and all other locks are leaves.
 package bound

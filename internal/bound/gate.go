@@ -40,7 +40,9 @@ type Config struct {
 	// Measure is called by one goroutine at a time, which holds none of the engine's locks. Its error goes to that caller alone.
 	Measure func(ctx context.Context) (Reading, error)
 	// Queue is the name of the queue whose jobs the gate counts. With "", it counts the bytes of a partition.
-	Queue  string
+	Queue string
+	// Keys is the gate of that queue's keys, or nil. Its refusals and its waiting calls count as this gate's.
+	Keys   *KeyGate
 	Logger *slog.Logger
 }
 
@@ -105,7 +107,7 @@ func (g *Gate) Counts() Counts {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return Counts{Refused: g.refused.Load(), Waiting: g.countWaiting()}
+	return Counts{Refused: g.refused.Load(), Waiting: g.countWaiting() + g.config.Keys.countWaiting()}
 }
 
 // CountRefused counts records that were refused on the gate's behalf.

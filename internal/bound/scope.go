@@ -16,7 +16,8 @@ type Scope struct {
 	lastPassed atomic.Pointer[verdict] // saves most records the lock
 	mu         sync.Mutex
 	verdicts   map[subject]*verdict
-	queues     []string // that it has passed; several subjects can share one
+	queues     []string             // that it has passed; several subjects can share one
+	keys       map[keyInQueue]error // see verdictOnKey
 }
 
 // subject is what a scope checks once.

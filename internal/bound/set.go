@@ -45,7 +45,7 @@ func (s *Set) Take(load Load) (_ Ticket, ok bool) {
 			return Ticket{}, false
 		}
 	}
-	return Ticket{s, load}, true
+	return Ticket{set: s, load: load}, true
 }
 
 // Force lets a load pass whatever room is left.
@@ -53,7 +53,7 @@ func (s *Set) Force(load Load) Ticket {
 	for _, g := range s.gates {
 		g.admitted.Add(g.amountOf(load))
 	}
-	return Ticket{s, load}
+	return Ticket{set: s, load: load}
 }
 
 // Try lets a load pass if there is room now. Otherwise it counts the refusal, and returns a *kafka.FullError. Any other error is that of a
@@ -119,7 +119,7 @@ func (s *Set) enterEach(load Load, enter func(g *Gate, amount int64) error) (_ T
 		}
 		return Ticket{}, refuser, err
 	}
-	return Ticket{s, load}, nil, nil
+	return Ticket{set: s, load: load}, nil, nil
 }
 
 // Read returns the reading of the gate with the least room. s may be nil.
@@ -147,6 +147,7 @@ func settle(gates []*Gate, load Load) {
 type Ticket struct {
 	set  *Set
 	load Load
+	keys *heldKey
 }
 
 // IsZero reports whether the ticket stands for no record.
@@ -156,6 +157,7 @@ func (t *Ticket) IsZero() bool { return t.set == nil }
 func (t *Ticket) Settle() {
 	if t.set != nil {
 		settle(t.set.gates, t.load)
+		t.keys.settle()
 		*t = Ticket{}
 	}
 }
@@ -191,4 +193,5 @@ func (t *Ticket) Add(other Ticket) {
 	}
 	t.load.Records += other.load.Records
 	t.load.Bytes += other.load.Bytes
+	t.keys = other.keys.before(t.keys)
 }

@@ -153,6 +153,11 @@ func CountDead(ctx context.Context, j *stream.Jobs, limit int) ([]backend.DeadCo
 	return hidden.Of(j).CountDead(ctx, j, limit)
 }
 
+// BusiestKeys is Backend.BusiestKeys for a queue's jobs.
+func BusiestKeys(ctx context.Context, j *stream.Jobs) ([]backend.BusyKey[stream.Job], error) {
+	return hidden.Of(j).BusiestKeys(ctx, j)
+}
+
 // NotesOf is like Jobs.Notes, but finds the job by its place, so the job needs no id.
 func NotesOf(ctx context.Context, j *stream.Jobs, job stream.Job) (map[string][]byte, error) {
 	return hidden.Of(j).NotesOf(ctx, j, job)

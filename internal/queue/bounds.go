@@ -67,7 +67,8 @@ func (q *Queue) bounds() overload.Bounds {
 
 // applyBounds makes producers meet the bounds of the queue's settings, which may have changed.
 func (q *Queue) applyBounds() {
-	isBounded := q.bounds().AreSet()
+	q.applyKeyBound()
+	isBounded := q.bounds().AreSet() || q.BoundsKeys()
 	if wasBounded := q.isBounded.Swap(isBounded); wasBounded != isBounded {
 		c := q.coordinator
 		c.mu.Lock()
@@ -127,7 +128,7 @@ func (q *Queue) noteBusy() {
 }
 
 // measureRoom returns the room that the queue's bounds leave. It implements bound.Config.Measure.
-func (q *Queue) measureRoom(context.Context) (bound.Reading, error) {
+func (q *Queue) measureRoom(ctx context.Context) (bound.Reading, error) {
 	reading, hasUnread, err := q.readRoom()
 	if err == nil && hasUnread && reading.Room <= 0 { // those records may turn out to be duplicates, scheduled or held
 		_, _ = q.Reader.CatchUpBriefly() // readRoom gets the same error
@@ -135,6 +136,9 @@ func (q *Queue) measureRoom(context.Context) (bound.Reading, error) {
 	}
 	if errors.Is(err, kafka.ErrUnknownGroup) { // the queue has been deleted
 		return bound.NoBound(), nil
+	}
+	if err == nil && reading.Full.Bound != "" {
+		q.nameMainKey(ctx, &reading)
 	}
 	return reading, err
 }

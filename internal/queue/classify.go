@@ -181,7 +181,7 @@ func (c *classifier) add(rec *records.Record) error {
 	p := c.p
 	q := p.queue
 	q.ledger.Spend(ledger.RecordCost)
-	hasSameKey := q.ledger.Slots() == 0 || ((rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey))
+	hasSameKey := !q.ledger.NeedsKeys() || ((rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey))
 	hasNotes, err := q.notes.HasKeptNotes(p.Partition, rec.Offset)
 	if err != nil {
 		return err

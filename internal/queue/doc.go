@@ -33,7 +33,7 @@
 //	unwind      what follows a cancelling: the job's descendants and its undos; and deadlines
 //	mail        the messages of ids, and the jobs that they start
 //	ids         which job has an id, and what outlives the job with its id; package succession orders unread successors
-//	keys        what a key allows: its slots, its rate, and the line for them
+//	keys        what a key allows: its slots, its rate, and the line for them; the open jobs of keys, for bounds_keys.go
 //	kinds       which worker runs which kinds, and the lines of jobs that wait for theirs
 //	notes       what an unfinished job remembers: steps, signals and children
 //	timeline    the events of a job
@@ -91,8 +91,8 @@
 //     batch are part of the next one. Each step reads before it changes anything, and an acknowledgement needs no read.
 //   - A table that has lost keys to damage is dropped, and the queue reads its records again. So jobs may run again,
 //     but none is lost.
-//   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Each holder of the
-//     lock does a bounded amount of work.
+//   - Memory grows with the number of leases, not with the backlog, and an idle queue has no caches. Only
+//     MaxOpenJobsPerKey adds a count for each key with open jobs. Each holder of the lock does a bounded amount of work.
 //   - A numbered lease ends only by its holder or by its time, not with its member or this process.
 //   - A pinned lease does not end. So a voucher in the store belongs to a job in work, and goes with its effect.
 //   - A key has held jobs only while all its slots are taken, or its rate is used up.

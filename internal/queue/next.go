@@ -233,7 +233,7 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 		return candidate{}, foundNone, err
 	case !ok:
 		return candidate{}, changedJob, p.DropRecords(span, span.Offset, gap.End, !gap.WasDamaged)
-	case span.Key == 0 && rec.Key != nil && q.ledger.Slots() > 0: // it was in work or dead when PerKey was set
+	case span.Key == 0 && rec.Key != nil && q.ledger.NeedsKeys(): // it was in work or dead when the settings changed
 		job := span.First()
 		job.Key = keys.Hash(rec.Key)
 		return instead(job, rules.Event{Kind: rules.Requeued})

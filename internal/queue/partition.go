@@ -123,6 +123,7 @@ func (p *partition) abandon() {
 	p.IsDeleted = true
 	p.Suspend()
 	q.poison.Drop(p.Partition)
+	q.resetTally()
 	q.ids.Restart(p.Partition)
 	q.Waits.Outdate()
 }

@@ -38,8 +38,10 @@ func (q *Queue) addParts() {
 	q.leases.Init(q.ledger, lease.Parts{Core: core{q}, Notes: q.notes, IDs: q.ids, Kinds: q.kinds, Poison: &q.poison, Totals: &q.totals})
 	q.members = member.NewSet(q.ledger, core{q}, &q.leases, q.kinds, &q.poison)
 	q.throttle = intake.NewThrottle(q.wake, func() int64 { return c.limits().Credit })
-	q.gate = bound.NewGate(bound.Config{Measure: q.measureRoom, Queue: q.Name(), Logger: c.options.Logger})
-	q.isBounded.Store(q.bounds().AreSet())
+	q.keyGate = bound.NewKeyGate(bound.KeyConfig{Measure: q.MeasureKeys, Queue: q.Name(), Logger: c.options.Logger})
+	q.gate = bound.NewGate(bound.Config{Measure: q.measureRoom, Queue: q.Name(), Keys: q.keyGate, Logger: c.options.Logger})
+	q.applyKeyBound()
+	q.isBounded.Store(q.bounds().AreSet() || q.BoundsKeys())
 
 	q.Reader = query.New(q.ledger, core{q}, q.ids, q.copier)
 	q.Intake = intake.New(q.ledger, q.Reader, q.ids, intakeOf)

@@ -164,6 +164,7 @@ func (p *partition) restart() {
 	q.unwinder.RecheckAll(p.Partition)
 	q.Waits.Outdate()
 	q.poison.Drop(p.Partition)
+	q.resetTally()
 	q.leases.Revoke(p.Partition)
 
 	p.MarkUnsaved()

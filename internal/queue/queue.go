@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/history"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/intake"
+	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -39,7 +40,7 @@ type Queue struct {
 
 	coordinator *Coordinator
 	inbox       inbox
-	ledger      *ledger.Queue // its lock guards all below, except the throttle, the gate and isBounded
+	ledger      *ledger.Queue // its lock guards all below, except the throttle, the gates, isBounded and mainKey
 
 	// The other parts; see parts.go.
 	members  *member.Set
@@ -57,7 +58,10 @@ type Queue struct {
 
 	// These hold producers back at the queue's bounds; see bounds.go.
 	gate      *bound.Gate
+	keyGate   *bound.KeyGate
 	isBounded atomic.Bool
+	tally     keys.Tally
+	mainKey   mainKey
 	workload  overload.Workload
 
 	hasAllTables bool // see loadAllTables
@@ -193,6 +197,7 @@ func (q *Queue) stop(why error) error {
 	q.ledger.Stopped = why
 	q.Waits.Outdate()
 	q.gate.Outdate()
+	q.keyGate.Outdate()
 	q.leases.NotePinChange()
 	q.ledger.Mu.Unlock()
 

@@ -27,6 +27,7 @@ var (
 	fullSwitch = cluster.MoveOptions{Switch: true, FullQueues: true}
 	movedQueue = stream.QueueConfig{
 		Group: "moved-whole", Topics: []string{"whole"}, PerKey: 1, DedupWindow: time.Hour, KeepFinished: time.Hour,
+		MaxOpenJobsPerKey: 2,
 	}
 )
 
@@ -71,6 +72,9 @@ func requireMovedQueue(t *testing.T, c stream.Client) {
 	ctx, jobs := t.Context(), stream.JobsOf(c, movedQueue.Group)
 	info := kit.Must(c.Admin().Groups(ctx, movedQueue.Group))(t)[0].Queue
 	kit.Eq(t, "settings", []any{info.Paused, info.PerKey, info.DedupWindow}, []any{true, 1, time.Hour})
+	failing := kit.Must(c.NewProducer(ctx, stream.ProducerConfig{FailWhenFull: true}))(t)
+	_, err := jobs.Enqueue(ctx, failing, &stream.Record{Topic: "whole", Key: []byte("key")})
+	kit.Says(t, err, stream.ErrFull, "MaxOpenJobsPerKey, 2")
 	q := kit.Must(c.NewQueue(ctx, movedQueue))(t)
 	defer q.Close(ctx)
 	streamtest.ProduceRecords(t, c, "whole", stream.Record{Headers: []stream.Header{stream.JobID("gone")}})

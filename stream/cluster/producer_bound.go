@@ -64,7 +64,7 @@ func (s sender) passGates(r *pendingRecord, e *entry) (ticket bound.Ticket, err 
 		}
 		scope = &s.txn.bounds
 	}
-	ticket, err = p.bounds.Admit(e.ctx, gates, r.Topic, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
+	ticket, err = p.bounds.AdmitWithKey(e.ctx, gates, r.Topic, r.Key, bound.LoadOf(r.Key, r.Value, r.Headers), scope)
 	_, e.hasPassedBound = p.client.keeper.Load().Gates(r.Topic)
 	if e.call != nil && err == nil { // the queue's gate in another topic may have judged the call
 		e.hasPassedBound = e.hasPassedBound || e.call.hasPassed

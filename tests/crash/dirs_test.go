@@ -154,6 +154,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithBounds {
 			t.Run(version+"/"+oldBounds, func(t *testing.T) { openOldBounds(t, filepath.Join(home, oldBounds)) })
 		}
+		if numberOfArchive(t, version) >= firstWithKeyBound {
+			t.Run(version+"/"+oldKeyBound, func(t *testing.T) { openOldKeyBound(t, filepath.Join(home, oldKeyBound)) })
+		}
 		if numberOfArchive(t, version) >= firstWithCleaning {
 			t.Run(version+"/"+oldCleaning, func(t *testing.T) { openOldCleaning(t, filepath.Join(home, oldCleaning)) })
 		}
@@ -352,6 +355,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldForwardDir(t, filepath.Join(home, oldForward))
 	makeOldDeletionsDir(t, filepath.Join(home, oldDeletions))
 	makeOldBoundsDir(t, filepath.Join(home, oldBounds))
+	makeOldKeyBoundDir(t, filepath.Join(home, oldKeyBound))
 	makeOldCleaningDir(t, filepath.Join(home, oldCleaning))
 	text, err := json.Marshal(want)
 	if err == nil {

@@ -27,11 +27,15 @@ func NewGrouping(p *ledger.Partition, perKey int64) Grouping {
 	return Grouping{partition: p, perKey: perKey, to: regrouping}
 }
 
-// LimitOf encodes a queue's number of slots, and whether it has a rate, as the one number that a grouping compares.
+// LimitOf encodes a queue's number of slots, whether it has a rate, and whether it needs keys without having slots, as the one number
+// that a grouping compares.
 func LimitOf(q *ledger.Queue) int64 {
-	const hasRate = 1 << 32
-	if q.Settings.RatePerKey > 0 {
+	const hasRate, onlyCountsKeys = 1 << 32, 1 << 33
+	switch {
+	case q.Settings.RatePerKey > 0:
 		return int64(q.Slots()) | hasRate
+	case q.Slots() == 0 && q.NeedsKeys():
+		return onlyCountsKeys
 	}
 	return int64(q.Slots())
 }
@@ -95,7 +99,7 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	p := g.partition
 	q := p.Queue
 	g.at = max(g.at, span.Offset)
-	if rules.IsUnread(&span) || span.State == jobtable.InWork || (span.Key == 0 && q.Slots() == 0) {
+	if rules.IsUnread(&span) || span.State == jobtable.InWork || (span.Key == 0 && !q.NeedsKeys()) {
 		q.Spend(ledger.RecordCost)
 		g.at = span.End()
 		return nil

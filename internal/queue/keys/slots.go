@@ -2,14 +2,14 @@
 // its slot until it is finished or dead, and the first held job gets it then. So a key has held jobs only while all its slots
 // are taken, or while it waits for its rate (rate.go).
 //
+// The package also counts the open jobs of keys: for MaxOpenJobsPerKey (tally.go), and to name the busiest (census.go).
+//
 // The package owns the slots, the windows and the lines of held jobs in the tables. Everything in it needs the queue's lock.
 package keys
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -17,13 +17,7 @@ import (
 
 // Hash returns the value of jobtable.Job.Key for a record's key. Two keys with the same hash share their slots, which breaks neither
 // order nor limit.
-func Hash(key []byte) int64 {
-	if key == nil {
-		return 0
-	}
-	sum := sha256.Sum256(key)
-	return int64(binary.BigEndian.Uint64(sum[:]) | 1)
-}
+func Hash(key []byte) int64 { return bound.HashKey(key) }
 
 // hasFreeSlot reports whether a key has a slot left, if that many are taken.
 func hasFreeSlot(q *ledger.Queue, taken int64) bool {

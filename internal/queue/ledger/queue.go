@@ -212,6 +212,9 @@ func (q *Queue) Slots() int32 {
 	return rules.Slots(q.Settings.PerKey, rules.Rate(q.Settings.RatePerKey))
 }
 
+// NeedsKeys reports whether the queue's settings make it store jobtable.Job.Key.
+func (q *Queue) NeedsKeys() bool { return q.Slots() > 0 || q.Settings.MaxOpenJobsPerKey > 0 }
+
 // CheckSettingsKnown returns an error if the settings have been lost to damage. Only the program that opens the queue can store them
 // again.
 func (q *Queue) CheckSettingsKnown() error {

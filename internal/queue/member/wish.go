@@ -18,6 +18,8 @@ type wish struct {
 	MaxOpenJobs int64
 	MaxWait     time.Duration
 
+	MaxOpenJobsPerKey int64
+
 	DedupWindow, KeepDead, KeepFinished time.Duration
 	KeepValues, HoldLateUndos           bool
 }
@@ -38,6 +40,7 @@ func (w wish) with(other wish) wish {
 	w.PerKey = lowerLimit(w.PerKey, other.PerKey)
 	w.RatePerKey = lowerLimit(w.RatePerKey, other.RatePerKey)
 	w.MaxOpenJobs = lowerLimit(w.MaxOpenJobs, other.MaxOpenJobs)
+	w.MaxOpenJobsPerKey = lowerLimit(w.MaxOpenJobsPerKey, other.MaxOpenJobsPerKey)
 	w.MaxWait = lowerLimit(w.MaxWait, other.MaxWait)
 	w.KeepValues = w.KeepValues || other.KeepValues
 	w.HoldLateUndos = w.HoldLateUndos || other.HoldLateUndos

@@ -40,8 +40,9 @@ type Queue struct {
 
 	HoldLateUndos bool `json:"holdLateUndos,omitempty"`
 
-	MaxOpenJobs int64         `json:"maxOpenJobs,omitempty"`
-	MaxWait     time.Duration `json:"maxWaitNs,omitempty"`
+	MaxOpenJobs       int64         `json:"maxOpenJobs,omitempty"`
+	MaxWait           time.Duration `json:"maxWaitNs,omitempty"`
+	MaxOpenJobsPerKey int64         `json:"maxOpenJobsPerKey,omitempty"`
 
 	// LongerLease is how long a worker in another process may still count on a lease from before Lease was lowered.
 	LongerLease time.Duration `json:"longerLeaseNs,omitempty"`
@@ -84,6 +85,8 @@ var QueueSettings = []Setting{
 		Key: "runnel.max.open.jobs", Max: math.MaxInt32, NotOnCluster: "have no bounds"},
 	{Name: "MaxWait", IsDuration: true, Label: "Wait of a new job, at most", Zero: "no limit",
 		Key: "runnel.max.wait.ms", Max: MaxMillis, NotOnCluster: "have no bounds"},
+	{Name: "MaxOpenJobsPerKey", Label: "Open jobs of each key, at most", Zero: "no limit",
+		Key: "runnel.max.open.jobs.per.key", Max: math.MaxInt32, NotOnCluster: "have no bounds"},
 }
 
 // A Setting describes a stored option of a queue. Its methods take a pointer to a struct that has a field with its Name,

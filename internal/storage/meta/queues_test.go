@@ -31,6 +31,13 @@ func TestStoredSettingsOfWorkersThatDiffer(t *testing.T) {
 	kit.Eq(t, "shortens at", q.ShortensAt, 1700000600000)
 }
 
+// This is a stored form.
+func TestStoredBoundOnKeys(t *testing.T) {
+	q, err := decodeQueue([]byte(`{"maxAttempts":10,"leaseNs":30000000000,"topics":["hooks"],"maxOpenJobsPerKey":50}`))
+	kit.Check(t, err)
+	kit.Eq(t, "MaxOpenJobsPerKey", q.MaxOpenJobsPerKey, 50)
+}
+
 // The state of a queue and a transaction's decision in one batch survive a power cut together or not at all.
 func TestQueueStateSharesBatchWithDecision(t *testing.T) {
 	sim := vfs.NewSim(1)

@@ -14,9 +14,11 @@ var (
 	PageJobs = defineOnJobs("queues.page", ReadAll, pageJobs)
 	// CountDeadJobs counts the dead jobs by the kind of their errors.
 	CountDeadJobs = defineOnJobs("queues.count_dead", ReadAll, countDeadJobs)
+	// BusiestKeys returns the keys with the most open jobs.
+	BusiestKeys = defineOnJobs("queues.busiest_keys", ReadAll, busiestKeys)
 )
 
-// JobPageRequest has the arguments of PageJobs. CountDeadJobs needs only Group and Limit.
+// JobPageRequest has the arguments of PageJobs. CountDeadJobs needs only Group and Limit, and BusiestKeys only Group.
 type JobPageRequest struct {
 	Group Text            `json:"group"`
 	State stream.JobState `json:"state,omitzero"`
@@ -55,4 +57,24 @@ func countDeadJobs(ctx context.Context, b backendClient, req JobPageRequest, out
 		counts = append(counts, DeadCount{Text(c.ErrorKind), c.Jobs})
 	}
 	return out.Send(counts)
+}
+
+// BusyKey is a key with its open jobs; see backend.BusyKey.
+type BusyKey struct {
+	Jobs      int64  `json:"jobs"`
+	IsAtLeast bool   `json:"at_least,omitzero"`
+	Topic     string `json:"topic"`
+	Record    Record `json:"record"` // of one of the jobs
+}
+
+func busiestKeys(ctx context.Context, b backendClient, req JobPageRequest, out Out[[]BusyKey]) error {
+	found, err := internals.BusiestKeys(ctx, b.jobs(req.Group))
+	if err != nil {
+		return err
+	}
+	keys := []BusyKey{}
+	for _, key := range found {
+		keys = append(keys, BusyKey{key.Jobs, key.IsAtLeast, key.Job.Topic, RecordOf(&key.Job.Record)})
+	}
+	return out.Send(keys)
 }

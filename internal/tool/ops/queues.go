@@ -63,6 +63,8 @@ type QueueSettings struct {
 	HoldLateUndos bool    `json:"hold_late_undos,omitzero"`
 	MaxOpenJobs   int     `json:"max_open_jobs,omitzero"`
 	MaxWaitMillis int64   `json:"max_wait_ms,omitzero"`
+
+	MaxOpenJobsPerKey int `json:"max_open_jobs_per_key,omitzero"`
 }
 
 func queueOf(name string, q *stream.QueueInfo) Queue {

@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -48,6 +49,7 @@ type queueScreen struct {
 	Form     jobForm
 	Tabs     []tab
 	Clients  []ops.QueueClient // those with the most jobs
+	Keys     []keyRow
 
 	State       stream.JobState
 	Empty       string
@@ -61,6 +63,14 @@ type queueScreen struct {
 	Counted    int // dead jobs that Errors is about
 	IsSample   bool
 	MoreErrors int // kinds
+}
+
+// keyRow is one of the keys with the most open jobs.
+type keyRow struct {
+	Key       string
+	Jobs      int64
+	IsAtLeast bool
+	IsFull    bool // it has reached MaxOpenJobsPerKey
 }
 
 // errorRow is the dead jobs with one kind of error.
@@ -108,8 +118,19 @@ func (v *visit) showQueue() error {
 		if err := v.addJobs(s); err != nil {
 			return err
 		}
+		v.addKeys(s)
 	}
 	return v.renderLive("queue", s)
+}
+
+// addKeys adds the keys with the most open jobs. If the queue cannot be read, the list of jobs says so already.
+func (v *visit) addKeys(s *queueScreen) {
+	keys, _, _ := one(v, ops.BusiestKeys, ops.JobPageRequest{Group: s.Queue.Group})
+	limit := int64(cmp.Or(s.Queue.Settings, &ops.QueueSettings{}).MaxOpenJobsPerKey)
+	for _, key := range keys {
+		shown := shortened(v.hidden(key.Topic, key.Record).Key, previewLength)
+		s.Keys = append(s.Keys, keyRow{shown, key.Jobs, key.IsAtLeast, limit > 0 && key.Jobs >= limit})
+	}
 }
 
 // loadQueue returns the figures of the queue that the request names.

@@ -37,6 +37,7 @@ var calls = []reflect.Type{
 	reflect.TypeFor[changeCall](), reflect.TypeFor[pauseCall](), reflect.TypeFor[signalCall](), reflect.TypeFor[sendCall](),
 	reflect.TypeFor[repairCall](), reflect.TypeFor[offsetsCall](),
 	reflect.TypeFor[describeCall](), reflect.TypeFor[paceCall](), reflect.TypeFor[explainCall](),
+	reflect.TypeFor[keyRoomCall](), reflect.TypeFor[busiestKeysCall](),
 }
 
 func kindOf(c call) int { return slices.Index(calls, reflect.TypeOf(c).Elem()) }
@@ -115,7 +116,7 @@ func OnlyReads(request []byte) bool {
 	_, decoded, _ := decodeRequest(request)
 	switch decoded.(type) {
 	case *describeCall, *paceCall, *explainCall, *getCall, *listCall, *pageCall, *countDeadCall, *findOpenCall, *notesCall, *noteCall,
-		*timelineCall, *undosCall:
+		*timelineCall, *undosCall, *busiestKeysCall:
 		return true
 	}
 	repair, isRepair := decoded.(*repairCall)

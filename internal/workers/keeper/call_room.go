@@ -12,7 +12,8 @@ type roomCall struct {
 	topic   string
 	refused int64 // records that the client has refused since its last call, for the keeper's metrics
 
-	reading bound.Reading
+	reading    bound.Reading
+	boundsKeys bool // the queue has MaxOpenJobsPerKey
 }
 
 func (r *roomCall) arguments(c *codec) {
@@ -28,10 +29,20 @@ func (r *roomCall) results(c *codec) {
 	number(c, &full.Limit)
 	c.text(&full.Reader)
 	number(c, &full.RetryAfter)
+	c.text(&full.Key)
+	c.flag(&r.boundsKeys)
 }
 
-// roomCatchUp is how long a roomCall waits for the feed, so that it counts the jobs that the client has just stored.
+// roomCatchUp is how long a call for room waits for the feed, so that it counts the jobs that the client has just stored.
 const roomCatchUp = 100 * time.Millisecond
+
+func (in *incoming) catchUpForRoom(ctx context.Context) {
+	if in.feed != nil {
+		brief, cancel := context.WithTimeout(ctx, roomCatchUp)
+		defer cancel()
+		_ = in.feed.CatchUp(brief) // for the queue as a whole, the records that it has heard of count even without their copies
+	}
+}
 
 func (r *roomCall) serve(ctx context.Context, in *incoming) error {
 	q, err := in.queue()
@@ -40,11 +51,10 @@ func (r *roomCall) serve(ctx context.Context, in *incoming) error {
 	}
 	q.Gate().CountRefused(r.refused)
 	gates := in.broker.QueueGates(r.topic)
-	if in.feed != nil && gates != nil {
-		brief, cancel := context.WithTimeout(ctx, roomCatchUp)
-		defer cancel()
-		_ = in.feed.CatchUp(brief) // the records that it has heard of count even without their copies
+	if gates != nil {
+		in.catchUpForRoom(ctx)
 	}
+	r.boundsKeys = q.BoundsKeys()
 	r.reading, err = gates.Read(ctx)
 	return err
 }

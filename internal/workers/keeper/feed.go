@@ -69,7 +69,7 @@ func (in *incoming) serve(ctx context.Context, request call) (err error) {
 		in.noteArrivalsBeforeAcks(ctx, lease.Report{ID: r.lease})
 	case *jobOfCall:
 		err = in.feed.Reach(ctx, r.record)
-	case *describeCall, *explainCall, *paceCall:
+	case *describeCall, *explainCall, *paceCall, *busiestKeysCall:
 		brief, cancel := context.WithTimeout(ctx, query.TimeToCatchUp(ctx, briefCatchUp))
 		defer cancel()
 		in.lagging = in.feed.CatchUp(brief)

@@ -66,7 +66,8 @@ func (c *Client) gateFor(queue, topic string) *remoteGate {
 	}
 
 	added := &remoteGate{client: c, queue: queue, topic: topic}
-	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Queue: queue, Logger: c.logger})
+	added.keyGate = bound.NewKeyGate(bound.KeyConfig{Measure: added.measureKeys, Queue: queue, Logger: c.logger})
+	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Queue: queue, Keys: added.keyGate, Logger: c.logger})
 	t := topicGates{remotes: slices.Insert(slices.Clone(remotes), i, added)}
 	var all []*bound.Gate
 	for _, r := range t.remotes {
@@ -83,6 +84,7 @@ type remoteGate struct {
 	client       *Client
 	queue, topic string
 	gate         *bound.Gate
+	keyGate      *bound.KeyGate
 	isExact      atomic.Bool // the gate's reading is a new answer about a bound
 
 	mu struct {
@@ -98,15 +100,21 @@ type remoteGate struct {
 		askedAt    time.Time
 		answered   chan struct{} // closed when the running call has ended; nil: none runs
 		reported   int64         // the refusals that the keeper has been told of
+
+		keys remoteKeys
 	}
 }
 
 // addWorkers counts workers that open or close the queue. A new worker may have changed the bounds.
-func (r *remoteGate) addWorkers(n int, setsBound bool) {
+func (r *remoteGate) addWorkers(n int, config *stream.QueueConfig) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.workers += n
-	r.mu.isBounded = r.mu.isBounded || setsBound
+	r.mu.isBounded = r.mu.isBounded || config.MaxOpenJobs > 0 || config.MaxWait > 0
+	if config.MaxOpenJobsPerKey > 0 {
+		r.mu.keys.workers += n
+		r.keyGate.Switch(true)
+	}
 	r.forget()
 }
 
@@ -132,6 +140,7 @@ func (r *remoteGate) forget() {
 	r.mu.answeredAt = time.Time{}
 	r.mu.isUnused = false
 	r.gate.Outdate()
+	r.keyGate.Outdate()
 }
 
 // measure implements bound.Config.Measure. Without an answer, a queue that was full stays so, and any other has room. It fails only if ctx
@@ -170,14 +179,19 @@ func (r *remoteGate) askIfDue() (answered <-chan struct{}, deadline time.Time) {
 		r.mu.isUnused = false
 		r.mu.askedAt = time.Now()
 		r.mu.answered = make(chan struct{})
-		refused := r.gate.Counts().Refused
-		go r.ask(&roomCall{topic: r.topic, refused: refused - r.mu.reported})
-		r.mu.reported = refused
+		go r.ask(&roomCall{topic: r.topic, refused: r.takeUnreported()})
 	}
 	if !r.mu.isBounded {
 		return nil, deadline
 	}
 	return r.mu.answered, r.mu.askedAt.Add(answerPatience)
+}
+
+// takeUnreported returns the refusals that the next call reports to the keeper. mu is held.
+func (r *remoteGate) takeUnreported() int64 {
+	before := r.mu.reported
+	r.mu.reported = r.gate.Counts().Refused
+	return r.mu.reported - before
 }
 
 // ask makes one call, which ends at the latest when the client closes.
@@ -189,6 +203,9 @@ func (r *remoteGate) ask(request *roomCall) {
 	case err == nil:
 		r.mu.last = request.reading
 		r.mu.isUnused = true
+		if request.boundsKeys && !r.keyGate.IsOn() { // its own answers turn it off
+			r.keyGate.Switch(true)
+		}
 	case errors.Is(err, kafka.ErrUnknownGroup): // the queue has been deleted
 		r.mu.last = bound.Reading{}
 	}
@@ -201,6 +218,6 @@ func (r *remoteGate) ask(request *roomCall) {
 // countWorker adds n workers to the gates of a queue's topics.
 func (c *Client) countWorker(config *stream.QueueConfig, n int) {
 	for _, topic := range config.Topics {
-		c.gateFor(config.Group, topic).addWorkers(n, config.MaxOpenJobs > 0 || config.MaxWait > 0)
+		c.gateFor(config.Group, topic).addWorkers(n, config)
 	}
 }

@@ -129,6 +129,7 @@ func checkBackend(t *testing.T, r *queueRig) {
 	dead := stream.JobFilter{States: []stream.JobState{stream.JobDead}}
 	kit.Eq(t, "dead job", only(t, backend.ListJobs(ctx, "q", dead)).LastError, "down")
 	kit.Eq(t, "errors", fmt.Sprint(kit.Must(backend.CountDeadJobs(ctx, "q", 10))(t)), "[{down 1}]")
+	kit.Eq(t, "busy keys", len(kit.Must(backend.BusiestKeys(ctx, "q"))(t)), 0)
 	_, err = backend.ChangeJobs(ctx, "q", api.Cancel, stream.JobFilter{}, time.Time{})
 	kit.Is(t, err, stream.ErrInvalidConfig)
 	kit.Eq(t, "revived", kit.Must(backend.ChangeJobs(ctx, "q", api.RunNow, dead, time.Time{}))(t), 1)

@@ -32,7 +32,7 @@ func TestMaxOpenJobs(t *testing.T) {
 		q := r.queue(stream.QueueConfig{MaxOpenJobs: 3, Lease: time.Hour})
 		r.ok(errors.Join(r.tryJob("later", stream.NotBefore(time.Now().Add(time.Hour))), r.tryJob("a"), r.tryJob("b")))
 		full := r.asFull(r.tryJob("refused"))
-		kit.Eq(t, "refusal", *full, stream.FullError{Bound: "MaxOpenJobs", Limit: 3, Reader: "q", RetryAfter: time.Second})
+		kit.Eq(t, "refusal", *full, stream.FullError{Bound: "MaxOpenJobs", Limit: 3, Reader: "q", RetryAfter: time.Second, Key: "key"})
 		r.explains("queue q is full")
 
 		ds := r.receive(q, 2, "a#1 b#1")
@@ -208,7 +208,7 @@ func TestMaxWaitWhileNoJobStarts(t *testing.T) {
 		r.ok(errors.Join(r.tryJob("later", stream.NotBefore(time.Now().Add(time.Hour))), r.tryJob("a"), r.tryJob("b")))
 		kit.Advance(10 * time.Second)
 		full := r.asFull(r.tryJob("refused"))
-		kit.Eq(t, "refusal", *full, stream.FullError{Bound: "MaxWait", Limit: int64(10 * time.Second), Reader: "q", RetryAfter: time.Second})
+		kit.Eq(t, "refusal", *full, stream.FullError{Bound: "MaxWait", Limit: int64(10 * time.Second), Reader: "q", RetryAfter: time.Second, Key: "key"})
 
 		r.receive(q, 2, "a#1")
 		kit.Advance(time.Minute)
