@@ -86,6 +86,13 @@ groups:
         annotations:
           summary: 'Queue {{ $labels.queue }} has {{ $value }} dead jobs'
 
+      # Dead jobs count towards no bound, and keep their records on the disk. A number that KeepDead holds level raises no alert.
+      - alert: RunnelDeadJobsGrowing
+        expr: last_over_time(runnel_queue_dead_records[3m]) - min_over_time(runnel_queue_dead_records[1d]) > 10000
+        labels: {severity: warning}
+        annotations:
+          summary: 'The dead jobs of {{ $labels.queue }} have grown by {{ $value }} within a day; set KeepDead, or cancel them'
+
       # A restart ends all handlers, so this rule bridges no gap.
       - alert: RunnelJobsStuck
         expr: runnel_queue_overrunning_records > 0

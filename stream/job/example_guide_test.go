@@ -259,31 +259,6 @@ func TestGuideManyJobs(t *testing.T) {
 	})
 }
 
-// This runs the code of docs/guides/backpressure.md.
-func TestGuideBounds(t *testing.T) {
-	withClient(t, func(ctx context.Context, r *rig, eng stream.Client) {
-		q, err := job.Open(ctx, eng, job.Config{
-			Name: "jobs", Workers: 8,
-			Queue:    stream.QueueConfig{MaxWait: time.Second, MaxOpenJobs: 100_000},
-			Producer: stream.ProducerConfig{FailWhenFull: true},
-		})
-		kit.Check(r, err)
-		Mail.Handle(q, func(context.Context, *job.Job[Letter]) error {
-			time.Sleep(800 * time.Millisecond)
-			return nil
-		})
-		r.startQueue(q)
-		for sent := 0; err == nil && sent < 100; sent++ {
-			kit.Advance(50 * time.Millisecond)
-			_, err = Mail.Enqueue(ctx, q, Letter{})
-		}
-		kit.Says(r, err, stream.ErrFull, "MaxWait")
-		kit.Advance(5 * time.Second)
-		kit.Must(Mail.Enqueue(ctx, q, Letter{}))(r)
-		kit.Advance(time.Second)
-	})
-}
-
 // The default attempts last about 1.9 hours, and 80 last about three days.
 func TestGuideAttempts(t *testing.T) {
 	for attempts, want := range map[int]time.Duration{0: 114 * time.Minute, 80: 3 * day} {

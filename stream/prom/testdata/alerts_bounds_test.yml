@@ -38,3 +38,17 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, topic: new}
             exp_annotations: {summary: 'Records with acks=0 were lost because new or its queue was full'}
+
+  - name: dead jobs that keep growing raise an alert, also across a restart, and those that are level, few or cancelled do not
+    interval: 2m
+    input_series:
+      - {series: 'runnel_queue_dead_records{queue="growing"}', values: 0+100x100 _x4 10500+100x15}
+      - {series: 'runnel_queue_dead_records{queue="level"}', values: 90000x120}
+      - {series: 'runnel_queue_dead_records{queue="few"}', values: 0+10x120}
+      - {series: 'runnel_queue_dead_records{queue="cancelled"}', values: 0+500x110 0x9}
+    alert_rule_test:
+      - alertname: RunnelDeadJobsGrowing
+        eval_time: 4h
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: growing}
+            exp_annotations: {summary: 'The dead jobs of growing have grown by 12000 within a day; set KeepDead, or cancel them'}
