@@ -144,8 +144,13 @@ type QueueConfig struct {
 	// MaxWait makes the queue full while a new job would wait longer than this for a worker. By default there is no limit.
 	//
 	// The wait is estimated as the ready jobs, times the recent time of a job, divided by the workers. If jobs have lately started more
-	// slowly than that, as under a Rate, their pace counts instead. While no job starts, the wait is that of the oldest ready job. A job
-	// that waits for its time, its key or a signal is not ready. FullError.RetryAfter says when to try again.
+	// slowly than that, as under a Rate, their pace counts instead. The longest job is left out, and the pace is forgotten after a few
+	// minutes without a job, or a few times MaxWait if that is longer. While busy or paused workers start no job, the wait is that of the
+	// oldest ready job. FullError.RetryAfter says when to try again.
+	//
+	// A job does not count if it waits for its time, its key or a signal, or if idle workers cannot start it, as when none runs its kind.
+	// Nothing is refused while the queue has no worker: before Run, after Close, or once no worker has held a job or waited for one for
+	// 10 s. So set MaxOpenJobs too.
 	MaxWait time.Duration
 	// MaxOpenJobsPerKey makes the queue full for one key while that many jobs of the key, in all partitions and topics, are neither
 	// finished nor dead. By default there is no limit. Records with a nil key are not limited. A call that waits for its key takes no
