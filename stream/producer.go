@@ -100,6 +100,7 @@ func (e *Engine) newProducer(ctx context.Context, c ProducerConfig) (*producer, 
 	p := &producer{e: e, c: c, maxRecordBytes: c.MaxMessageBytes, syncTimeout: syncTimeout, ended: make(chan struct{})}
 	p.halts = client.Halts(ctx)
 	p.bounds.Init(ctx, c.FailWhenFull, inAnyCallback, p.flushForMemory)
+	p.bounds.Recheck = p.recheckWait
 	p.pool.init(c.BufferMemory)
 	p.buffers.New = func() any { b := make([]byte, 0, c.BatchSize); return &b }
 	p.batches.New = func() any { return new(producerBatch) }

@@ -52,6 +52,9 @@ type Caller struct {
 	failsAtOnce bool
 	mustNotWait func() bool
 	flush       func()
+	// Recheck may be nil, and is set before the first record. It returns an error if a record that waits could only fail, and ErrNotBounded
+	// if the queue, which is "" for a topic's own bound, no longer has its topic. No gate learns of such events.
+	Recheck func(ctx context.Context, topic, queue string, waited time.Duration) error
 
 	mu struct {
 		sync.Mutex
@@ -59,6 +62,9 @@ type Caller struct {
 		waits        map[*context.CancelCauseFunc]struct{}
 	}
 }
+
+// ErrNotBounded ends a wait without a failure; see Caller.Recheck.
+var ErrNotBounded = errors.New("the queue has left the topic")
 
 // Init takes the Terms from the context of NewProducer. failsAtOnce is stream.ProducerConfig.FailWhenFull. mustNotWait reports whether the
 // calling goroutine runs a callback, which would hold up other callbacks. flush starts to send the buffered records before each wait,
@@ -161,16 +167,29 @@ func (c *Caller) check(ctx context.Context, gates *Set, topic string, load Load,
 		if !errors.Is(err, kafka.ErrFull) || !c.MayWait(0) || c.mustNotWait() {
 			return err
 		}
-		return c.wait(ctx, g, amount)
+		return c.wait(ctx, g, topic, amount)
 	})
 	if refuser != nil && c.terms.Turns != nil {
-		c.terms.Turns.noteRefusal(topic, line{gates: gates}, gates.AskForTurn)
+		c.terms.Turns.noteRefusal(topic, line{gates: gates}, c.askerAt(gates, topic, refuser.config.Queue))
 	}
 	return t, refuser, err
 }
 
-// wait waits at a gate until there is room, ctx or the producer's patience ends, or Interrupt is called.
-func (c *Caller) wait(ctx context.Context, g *Gate, amount int64) error {
+// askerAt returns the function with which Turns asks at gates that have refused a record.
+func (c *Caller) askerAt(gates *Set, topic, queue string) func(context.Context, PlaceID) error {
+	return func(ctx context.Context, id PlaceID) error {
+		if c.Recheck != nil {
+			// The producer's other errors are about a transaction that has begun since.
+			if err := c.Recheck(ctx, topic, queue, 0); errors.Is(err, kafka.ErrUnknownTopic) || errors.Is(err, ErrNotBounded) {
+				return err
+			}
+		}
+		return gates.AskForTurn(ctx, id)
+	}
+}
+
+// wait waits at a gate until there is room, ctx or the producer's patience ends, Interrupt is called, or Recheck objects.
+func (c *Caller) wait(ctx context.Context, g *Gate, topic string, amount int64) error {
 	limited, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if c.terms.Patience > 0 {
@@ -180,7 +199,17 @@ func (c *Caller) wait(ctx context.Context, g *Gate, amount int64) error {
 	defer c.removeWait(&cancel)
 
 	c.flush()
-	err := g.wait(limited, amount)
+	began := time.Now()
+	err := g.wait(limited, amount, func() error {
+		if c.Recheck == nil {
+			return nil
+		}
+		return c.Recheck(limited, topic, g.config.Queue, time.Since(began))
+	})
+	if errors.Is(err, ErrNotBounded) {
+		g.admitted.Add(amount)
+		return nil
+	}
 	if !errors.Is(err, kafka.ErrFull) {
 		return err
 	}

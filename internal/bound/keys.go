@@ -54,7 +54,7 @@ func (c *Caller) passKey(ctx context.Context, gates *Set, topic string, key []by
 			use = g.config.Keys.force(hash)
 			err = nil
 		case !isJudged:
-			use, err = g.config.Keys.pass(ctx, hash, key, func(ofKey *Gate) error { return c.enterKey(ctx, g, ofKey, scope) })
+			use, err = g.config.Keys.pass(ctx, hash, key, func(ofKey *Gate) error { return c.enterKey(ctx, g, ofKey, topic, scope) })
 			scope.noteVerdictOnKey(g, hash, err)
 		}
 		if errors.Is(err, kafka.ErrFull) {
@@ -71,7 +71,7 @@ func (c *Caller) passKey(ctx context.Context, gates *Set, topic string, key []by
 
 // enterKey takes a record through the gate of its key in a queue. A transaction that has written to the queue does not wait, since no job
 // behind it could start meanwhile.
-func (c *Caller) enterKey(ctx context.Context, ofQueue, ofKey *Gate, scope *Scope) error {
+func (c *Caller) enterKey(ctx context.Context, ofQueue, ofKey *Gate, topic string, scope *Scope) error {
 	err := ofKey.try(ctx, 1)
 	if !errors.Is(err, kafka.ErrFull) || !c.MayWait(0) || c.mustNotWait() {
 		return err
@@ -81,7 +81,7 @@ func (c *Caller) enterKey(ctx context.Context, ofQueue, ofKey *Gate, scope *Scop
 	}
 	ofQueue.config.Keys.waiting.Add(1)
 	defer ofQueue.config.Keys.waiting.Add(-1)
-	return c.wait(ctx, ofKey, 1)
+	return c.wait(ctx, ofKey, topic, 1)
 }
 
 // heldKey is the part of a Ticket for the keys of its records. It is a list, which may be nil.

@@ -25,6 +25,8 @@ const (
 	// turnCountsFor is how long a turn that is not used yet keeps other places from getting a turn for the same room. That limits how far
 	// many places exceed the bound together.
 	turnCountsFor = time.Second
+	// recheckInterval is how often a call that waits looks for a reason to stop; see Caller.Recheck.
+	recheckInterval = time.Second
 )
 
 // PlaceID names a producer's place, in the lines of any number of gates. 0 is none.
@@ -144,12 +146,15 @@ func (g *Gate) leavePlace(id PlaceID) {
 	}
 }
 
-// wait lets an amount pass as soon as there is room. If ctx ends first, it returns a *kafka.FullError, and the caller adds why.
-func (g *Gate) wait(ctx context.Context, amount int64) error {
+// wait lets an amount pass as soon as there is room. If ctx ends first, it returns a *kafka.FullError, and the caller adds why. An error
+// of recheck ends the wait too.
+func (g *Gate) wait(ctx context.Context, amount int64, recheck func() error) error {
 	w := &waiter{amount: amount, granted: make(chan struct{})}
 	g.mu.Lock()
 	g.mu.waiters = append(g.mu.waiters, w)
 	g.mu.Unlock()
+	rechecks := time.NewTicker(recheckInterval)
+	defer rechecks.Stop()
 
 	for {
 		if err := g.serveWaiters(ctx); err != nil && ctx.Err() == nil {
@@ -161,6 +166,10 @@ func (g *Gate) wait(ctx context.Context, amount int64) error {
 		case <-ctx.Done():
 			return g.leave(w, g.fullError())
 		case <-g.news:
+		case <-rechecks.C:
+			if err := recheck(); err != nil && ctx.Err() == nil {
+				return g.leave(w, err)
+			}
 		}
 	}
 }

@@ -92,6 +92,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	p := &producer{client: c, config: producerDefaults(cfg), halts: client.Halts(ctx), ended: make(chan struct{})}
 	p.sender.producer = p
 	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback, func() { p.stopLingering() })
+	p.bounds.Recheck = p.recheckWait
 	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}
 	p.mu.partitions = map[stream.TopicPartition]*partitionProducer{}
 	p.mu.leaders = map[int32]*leaderQueue{}

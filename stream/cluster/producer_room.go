@@ -2,10 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/bound"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -35,4 +39,22 @@ func (c *clusterClient) askerAt(leader int32, tp stream.TopicPartition) func(con
 		}
 		return codeError(answer.ErrorCode, tp, answer.ErrorMessage)
 	}
+}
+
+// recheckWait implements bound.Caller.Recheck. It goes by what the client knows, so it may notice a deleted topic only after
+// Options.MetadataMaxAge. A keeper's answer says whether its queue still has the topic.
+func (p *producer) recheckWait(ctx context.Context, topic, _ string, waited time.Duration) error {
+	if _, err := p.client.topicAfter(ctx, topic, nil); errors.Is(err, kafka.ErrUnknownTopic) {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t := p.mu.txn
+	switch {
+	case t == nil:
+		return nil
+	case len(t.starts) > 0 && waited >= p.config.TransactionTimeout:
+		return fmt.Errorf("%w: a record has waited for room longer than TransactionTimeout, %v", kafka.ErrTxnAborted, p.config.TransactionTimeout)
+	}
+	return t.failed
 }
