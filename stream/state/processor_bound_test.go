@@ -73,3 +73,35 @@ func TestProcessorWritesToItsFullInput(t *testing.T) {
 		in.wantSums("a:30")
 	})
 }
+
+// While the handlers wait for a full output, calls of Update go on that write elsewhere, and do not make the handlers run again and again.
+func TestUpdatesBesideAFullOutput(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.ensure(out.Topic, stream.TopicConfig{})
+		r.ensure("audit", stream.TopicConfig{})
+		audit := state.Output[string]{Topic: "audit"}
+		var calls atomic.Int64
+		in := r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, rec record) error {
+				calls.Add(1)
+				out.Produce(tx, rec.Key, fmt.Sprint(rec.Value.N))
+				return nil
+			})
+		})
+		lift := streamtest.FillTopic(r, r.eng, out.Topic)
+		r.send("a", 1)
+		began := time.Now()
+		together(2, func(int) {
+			for range 1000 {
+				in.mustUpdate(func(tx *state.Tx) { audit.Produce(tx, "k", "seen") })
+				time.Sleep(10 * time.Millisecond)
+			}
+		})
+		if took := time.Since(began); calls.Load() > 3 || took > time.Minute {
+			r.Errorf("the handler has run %d times, and the updates have taken %v", calls.Load(), took)
+		}
+		lift()
+		kit.Advance(10 * time.Second)
+		r.wantOut("1")
+	})
+}

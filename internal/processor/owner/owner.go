@@ -158,6 +158,9 @@ func (o *owner) conclude(t *term, c *committer, cause error) error {
 	case errors.Is(b.err, stream.ErrDiskFull):
 		o.batchLimit = max(b.calls/4, 1) // a smaller batch may fit
 		o.noteFailedCommit(b.err)
+	case isUnclear:
+		o.noteFailedCommit(b.err)
+		o.resumeAt = time.Now() // a pause would cost the loop its head start
 	default:
 		o.noteFailedCommit(b.err)
 	}
