@@ -69,6 +69,7 @@ type conn struct {
 
 	acker      acker
 	fetcher    fetcher
+	holder     holder
 	queueCalls *queueCalls // nil until the connection's first call of a full queue
 
 	refused map[*broker.Partition]refusedBatch // see checkAfterRefusal and placeOf
@@ -278,7 +279,12 @@ func (c *conn) freeFrame() {
 	c.fetchMemory.free(c.copied)
 	c.copied = 0
 	if c.frame != nil {
-		c.requestMemory.free(len(*c.frame))
+		memory := &c.requestMemory
+		if c.holder.ownsFrame {
+			memory = &c.holdMemory
+			c.holder.ownsFrame = false
+		}
+		memory.free(len(*c.frame))
 		c.decodeMemory.free(c.reserved)
 		putBuffer(c.frame)
 		c.frame, c.reserved = nil, 0
@@ -313,6 +319,7 @@ func (c *conn) handle(h header, body []byte) error {
 	if a := findAPI(h.key); a == nil || h.version < a.min || h.version > a.max {
 		return c.handleUnsupported(h)
 	}
+	c.holder.isBarred = c.holder.isBarred || barsHolds[h.key]
 	c.interestAtStart = c.interest(h.key)
 	if c.interestAtStart != 0 {
 		return c.intercept(h, body)

@@ -139,7 +139,7 @@
 //
 //   - Produce is decoded in place, validated and appended from the read buffer. A response that must wait for a sync goes to a
 //     second goroutine, the connection's acker (produce_ack.go), while the next requests are appended. Any other request waits
-//     until the acker has sent its responses.
+//     until the acker has sent its responses. At a bound, a request without a producer id may be held first (produce_hold.go).
 //   - Fetch watches its partitions until they have enough records, and then reads once. No cursor stays open between fetches;
 //     instead, the segment remembers where recent fetches ended. Memory-mapped bytes are written only to a *net.TCPConn, because
 //     there writev turns a memory fault into an error.

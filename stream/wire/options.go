@@ -63,6 +63,9 @@ type Options struct {
 	// When a budget runs low, large requests wait and responses get smaller. If a call of a worker with FullQueues does not fit into
 	// a budget, the worker repeats the call.
 	//
+	// Requests that are held at a topic's or a queue's bound have a further budget, of a quarter of this size. One that does not fit is
+	// refused at once.
+	//
 	// The server also decompresses up to four batches at a time, in memory outside the budgets.
 	RequestMemory int
 	// MaxConnections limits the open connections (max.connections). At the limit, a new connection replaces the oldest connection

@@ -38,17 +38,24 @@ type produceCall struct {
 	waitedForQueues time.Duration
 
 	// With stream.Remote.Sync, the object store takes the place of Kafka's replicas.
-	timeout  time.Duration   // of the wait for the object store
+	timeout  time.Duration   // of the wait for the object store; see also maxHold
 	barrier  replica.Barrier // 0: the answer does not wait
 	deadline time.Time
 }
 
 type producedBatch struct {
-	topic, index int           // its place in the response
-	records      []byte        // aliases the request
-	jobs         int64         // records with an id or a due time, if the topic has a queue
-	isExempt     bool          // Runnel's client says that it must pass the bounds; see bound.Tag
-	place        bound.PlaceID // if not 0, Runnel's client only asks for its turn, and records is ignored
+	topic, index int               // its place in the response
+	records      []byte            // aliases the request
+	jobs         int64             // records with an id or a due time, if the topic has a queue
+	isExempt     bool              // Runnel's client says that it must pass the bounds; see bound.Tag
+	place        bound.PlaceID     // if not 0, Runnel's client only asks for its turn, and records is ignored
+	partition    *broker.Partition // see partitionOf
+
+	// The result of holdForRoom, if it has one. A batch that has room may have no ticket.
+	hasRoom bool
+	ticket  bound.Ticket
+	refusal error
+
 	// unsynced is the log, if the answer has to wait until that is durable up to end.
 	unsynced *broker.LogHandle
 	end      int64
@@ -139,6 +146,7 @@ func (c *conn) produce(h header, body []byte) error {
 	if err := p.decode(h, body); err != nil {
 		return err
 	}
+	c.holdForRoom(p)
 	c.enterTxnAtOnce(p)
 	c.preparePartitions(p)
 	p.waitedForQueues = 0
@@ -150,6 +158,7 @@ func (c *conn) produce(h header, body []byte) error {
 			continue
 		}
 		err := c.appendBatch(p, b)
+		b.ticket.Settle() // of a batch that has failed before the bounds
 		if err != nil {
 			p.fail(b, err)
 		}
@@ -193,9 +202,13 @@ func (c *conn) preparePartitions(call *produceCall) {
 	c.b.Prepare(unprepared)
 }
 
-func (c *conn) partitionOf(call *produceCall, b *producedBatch) (*broker.Partition, error) {
-	t := &call.resp.Topics[b.topic]
-	return (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, call.answer(b).Partition)
+// partitionOf returns the partition of a batch, and remembers it.
+func (c *conn) partitionOf(call *produceCall, b *producedBatch) (_ *broker.Partition, err error) {
+	if b.partition == nil || b.partition.Topic().Deleted() {
+		t := &call.resp.Topics[b.topic]
+		b.partition, err = (&topicRef{t.Topic, t.TopicID, call.version >= 13}).partition(c.b.Catalog, call.answer(b).Partition)
+	}
+	return b.partition, err
 }
 
 func (c *conn) appendBatch(call *produceCall, b *producedBatch) error {

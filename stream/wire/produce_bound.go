@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/storage/batch"
 )
 
-// A request never waits for room. It would hold up the later requests of its connection, among them the commits that make room.
+// Nothing in this file waits for room. See produce_hold.go for the requests that do.
 
 // batchID names an idempotent producer's batch within its partition.
 type batchID struct {
@@ -44,7 +44,10 @@ func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHa
 	if gates == nil {
 		return bound.Ticket{}, nil
 	}
-	load := bound.Load{Records: int64(bt.Count()), Bytes: int64(len(bt))}
+	load := loadOf(bt)
+	if bt.ProducerID() < 0 && !b.isExempt {
+		return c.passAfterHold(b, gates, load)
+	}
 	if place == 0 { // a batch with a place has to leave the line
 		if ticket, ok := gates.Take(load); ok {
 			return ticket, nil
@@ -56,13 +59,18 @@ func (c *conn) passBounds(b *producedBatch, p *broker.Partition, f *broker.LogHa
 		return gates.Force(load), nil
 	}
 	ticket, err := c.tryBounds(gates, load, place)
-	if err != nil && bt.ProducerID() >= 0 {
+	if err != nil {
 		if c.refused == nil {
 			c.refused = map[*broker.Partition]refusedBatch{}
 		}
 		c.refused[p] = refusedBatch{idOf(bt), bt.CRC(), place}
 	}
 	return ticket, err
+}
+
+// loadOf returns the load of a batch, which need not have been validated.
+func loadOf(bt batch.Batch) bound.Load {
+	return bound.Load{Records: max(int64(bt.Count()), 1), Bytes: int64(len(bt))}
 }
 
 func (c *conn) tryBounds(gates *bound.Set, load bound.Load, place bound.PlaceID) (bound.Ticket, error) {

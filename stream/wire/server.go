@@ -50,6 +50,7 @@ type Server struct {
 
 	requestMemory, decodeMemory, fetchMemory budget // taken in this order
 	callMemory                               budget // for the calls of queues, which never wait for it
+	holdMemory                               budget // for the requests that wait for room in a topic, which never wait for it
 
 	validators               chan *validator // one is held for each batch that is being decompressed
 	produceQuota, fetchQuota quota
@@ -108,6 +109,7 @@ func Serve(eng *stream.Engine, ln net.Listener, o *Options) (_ *Server, err erro
 	for _, b := range []*budget{&s.requestMemory, &s.decodeMemory, &s.fetchMemory, &s.callMemory} {
 		b.size = s.o.RequestMemory
 	}
+	s.holdMemory.size = s.o.RequestMemory / holdMemoryDivisor
 	s.produceQuota.rate, s.fetchQuota.rate = s.o.ProduceRate, s.o.FetchRate
 	s.keeper = keeper.NewServer(eng)
 	s.validators = newValidators()
