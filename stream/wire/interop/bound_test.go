@@ -2,108 +2,270 @@ package interop
 
 import (
 	"context"
-	"errors"
+	"crypto/sha512"
 	"fmt"
+	"maps"
 	"net"
-	"os/exec"
-	"strings"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/IBM/sarama"
-	kafkago "github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/slowlink"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/wire"
 )
 
-// bulkSenders send values to partition 0 without waiting in between. They are idempotent if the client can be, and have batches of ten
-// records and enough retries.
-var bulkSenders = map[string]func(r *run, values []string) error{
-	"franz-go": func(r *run, values []string) error {
-		cl := newKgo(r, kgo.ProducerBatchMaxBytes(1200), kgo.ProducerBatchCompression(kgo.NoCompression()),
-			kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.MetadataMinAge(20*time.Millisecond))
-		var records []*kgo.Record
-		for _, value := range values {
-			records = append(records, kgo.StringRecord(value))
-		}
-		return cl.ProduceSync(r.ctx, records...).FirstErr()
-	},
-	"sarama": func(r *run, values []string) error {
-		c := saramaConfig()
-		c.Producer.Idempotent = true
-		c.Producer.RequiredAcks = sarama.WaitForAll
-		c.Producer.Flush.MaxMessages = 10
-		c.Net.MaxOpenRequests = 1
-		p := kit.Must(sarama.NewSyncProducer([]string{r.addr}, c))(r)
-		var messages []*sarama.ProducerMessage
-		for _, value := range values {
-			messages = append(messages, &sarama.ProducerMessage{Topic: r.topic, Value: sarama.StringEncoder(value)})
-		}
-		return errors.Join(p.SendMessages(messages), p.Close())
-	},
-	"kafka-go": func(r *run, values []string) error {
-		w := &kafkago.Writer{
-			Addr: kafkago.TCP(r.addr), Topic: r.topic, RequiredAcks: kafkago.RequireAll, BatchSize: 10, MaxAttempts: 200,
-		}
-		var messages []kafkago.Message
-		for _, value := range values {
-			messages = append(messages, kafkago.Message{Value: []byte(value)})
-		}
-		return errors.Join(w.WriteMessages(r.ctx, messages...), w.Close())
-	},
-	"librdkafka": func(r *run, values []string) error {
-		if *clientsDir == "" {
-			r.Skip("needs -clients")
-		}
-		cmd := exec.CommandContext(r.ctx, "kcat", "-P", "-b", r.addr, "-t", r.topic,
-			"-X", "enable.idempotence=true", "-X", "batch.num.messages=10")
-		cmd.Stdin = strings.NewReader(strings.Join(values, "\n"))
-		if output, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, output)
-		}
-		return nil
-	},
+// boundedBroker is a server whose topics have two partitions and a bound.
+type boundedBroker struct {
+	*run
+	eng *stream.Engine
 }
 
-// Each client retries what a full topic refuses, so that all records arrive once and in order. The reader commits only after a refusal.
-func TestClientsAtABound(t *testing.T) {
-	var values []string
-	for i := range 80 {
-		values = append(values, fmt.Sprintf("%0100d", i))
+// newBoundedBroker starts a server behind a link with a round trip. The run's topic is the first.
+func newBoundedBroker(t *testing.T, roundTrip time.Duration, bound int64, topics ...string) boundedBroker {
+	ctx, cancel := context.WithTimeout(t.Context(), *patience)
+	t.Cleanup(cancel)
+	eng := kit.Must(stream.OpenMemory(nil))(t)
+	t.Cleanup(func() { kit.Check(t, eng.Close()) })
+	for _, topic := range topics {
+		kit.Check(t, eng.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: 2, MaxBacklogBytes: bound}))
 	}
-	for name, send := range bulkSenders {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), *patience)
-			defer cancel()
-			eng := kit.Must(stream.OpenMemory(nil))(t)
-			t.Cleanup(func() { kit.Check(t, eng.Close()) })
-			kit.Check(t, eng.Admin().CreateTopic(ctx, "t", stream.TopicConfig{MaxBacklogBytes: 1500}))
-			ln := kit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
-			kit.Must(wire.Serve(eng, ln, nil))(t)
-			r := &run{t, broker{addr: ln.Addr().String()}, ctx, "t"}
+	ln := kit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	addr := ln.Addr().String()
+	if roundTrip > 0 {
+		front := kit.Must(net.Listen("tcp", "127.0.0.1:0"))(t)
+		link := slowlink.New(new(net.Dialer).DialContext, slowlink.Config{RoundTrip: roundTrip})
+		t.Cleanup(link.Close)
+		t.Cleanup(func() { kit.Check(t, front.Close()) })
+		go link.Serve(front, addr)
+		addr = front.Addr().String()
+	}
+	kit.Must(wire.Serve(eng, ln, &wire.Options{Advertise: addr}))(t)
+	return boundedBroker{&run{t, broker{addr: addr}, ctx, topics[0]}, eng}
+}
 
-			go commitAfterRefusals(ctx, eng)
-			kit.Check(t, send(r, values))
-			kit.Eq(t, "records were refused", eng.Metrics().ByTopic["t"].Refused > 0, true)
-			holds(strings.Join(values, " "))(r)
+// numbered returns records of ten keys, whose values rise and hardly compress.
+func numbered(count int) (records []keyed) {
+	for i := range count {
+		records = append(records, keyed{fmt.Sprint("key", i%10), fmt.Sprintf("%04d-%x", i, sha512.Sum512(fmt.Append(nil, i)))})
+	}
+	return records
+}
+
+// outcome counts what has become of the records that a client has sent.
+type outcome struct {
+	Failed    int // the client says so
+	Lost      int // it does not
+	Repeated  int
+	Reordered int // stored behind a later one of its key
+}
+
+// outcomeOf compares a topic with what was sent to it.
+func (b boundedBroker) outcomeOf(topic string, sent []keyed, failed []string) (o outcome) {
+	c := kit.Must(b.eng.NewConsumer(b.ctx, stream.ConsumerConfig{Topics: []string{topic}, Reset: stream.ResetEarliest, MaxWait: -1}))(b)
+	defer c.Close(b.ctx)
+	isStored := map[string]bool{}
+	newest := map[string]string{}
+	for _, record := range kit.Must(c.Poll(b.ctx, 100*len(sent)))(b) {
+		key, value := string(record.Key), string(record.Value)
+		switch {
+		case isStored[value]:
+			o.Repeated++
+		case value < newest[key]:
+			o.Reordered++
+		}
+		isStored[value] = true
+		newest[key] = max(newest[key], value)
+	}
+	for _, record := range sent {
+		switch {
+		case slices.Contains(failed, record.value):
+			o.Failed++
+		case !isStored[record.value]:
+			o.Lost++
+		}
+	}
+	return o
+}
+
+// settledOutcome waits until the server has dealt with all requests, which a client with acks=0 does not wait for.
+func (b boundedBroker) settledOutcome(topic string, sent []keyed, failed []string) (o outcome) {
+	eventually(b.run, "all records are stored or dropped", true, func() bool {
+		o = b.outcomeOf(topic, sent, failed)
+		return int64(o.Lost) <= b.eng.Metrics().ByTopic[topic].Dropped
+	})
+	return o
+}
+
+// makeRoom commits the whole topic whenever it has kept producers out for a while, until the test ends. The first time is after outage.
+// It returns how often it has done so.
+func (b boundedBroker) makeRoom(outage time.Duration) *atomic.Int64 {
+	times := new(atomic.Int64)
+	b.background(func(ctx context.Context) {
+		var refused int64
+		for ctx.Err() == nil {
+			<-time.After(20 * time.Millisecond)
+			if m := b.eng.Metrics().ByTopic[b.topic]; m.Blocked == 0 && m.Refused == refused {
+				continue
+			}
+			<-time.After(outage)
+			outage = 600 * time.Millisecond // longer than sarama retries
+			refused = b.eng.Metrics().ByTopic[b.topic].Refused
+			times.Add(1)
+			ends, _ := b.eng.Admin().EndOffsets(ctx, stream.TopicPartition{Topic: b.topic}, stream.TopicPartition{Topic: b.topic, Partition: 1})
+			_ = b.eng.Admin().SetOffsets(ctx, "g", ends) // both fail only at the end
+		}
+	})
+	return times
+}
+
+func (b boundedBroker) background(fn func(context.Context)) {
+	ctx, stop := context.WithCancel(b.ctx)
+	var running sync.WaitGroup
+	running.Go(func() { fn(ctx) })
+	b.Cleanup(func() {
+		stop()
+		running.Wait()
+	})
+}
+
+// eachSender runs a test for all clients at once, since they mostly wait.
+func eachSender(t *testing.T, test func(t *testing.T, client string)) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	for _, client := range slices.AppendSeq(slices.Collect(maps.Keys(sharedProducers)), maps.Keys(sendingPrograms)) {
+		all.Go(func() {
+			t.Run(client, func(t *testing.T) {
+				if sendingPrograms[client] != nil && *clientsDir == "" {
+					t.Skip("needs -clients")
+				}
+				test(t, client)
+			})
 		})
 	}
 }
 
-// commitAfterRefusals makes room in the topic "t" whenever it has refused records, until ctx ends.
-func commitAfterRefusals(ctx context.Context, eng *stream.Engine) {
-	partition := stream.TopicPartition{Topic: "t"}
-	var seen int64
-	for ctx.Err() == nil {
-		<-time.After(20 * time.Millisecond)
-		refused := eng.Metrics().ByTopic["t"].Refused
-		if ends, err := eng.Admin().EndOffsets(ctx, partition); err == nil && refused > seen {
-			seen = refused
-			_ = eng.Admin().SetOffsets(ctx, "g", stream.Offsets{partition: {Offset: ends[partition].Offset}})
-		}
+// With its defaults, each client gets its records into a topic that is often full: all of them, once and in order.
+func TestClientsAtABound(t *testing.T) {
+	t.Parallel()
+	for _, roundTrip := range []time.Duration{0, 20 * time.Millisecond} {
+		t.Run(fmt.Sprint(roundTrip), func(t *testing.T) {
+			eachSender(t, func(t *testing.T, client string) {
+				b := newBoundedBroker(t, roundTrip, 2000, "t")
+				timesFull := b.makeRoom(600 * time.Millisecond)
+				records := numbered(100)
+				b.fill()
+				got := b.settledOutcome("t", records, b.sendAll(client, records))
+				if client == "kafka-go" { // it waits for no answer, and spreads a partition's requests over several connections
+					got.Reordered = 0
+				}
+				kit.Eq(t, "outcome", got, outcome{})
+				kit.Eq(t, "the topic was full", timesFull.Load() > 0, true)
+			})
+		})
 	}
+}
+
+// fill makes partition 0 full, so that even a client that sends all its records in one request meets the bound.
+func (b boundedBroker) fill() {
+	p := kit.Must(b.eng.NewProducer(b.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(b)
+	kit.Must(p.ProduceSync(b.ctx, &stream.Record{Topic: b.topic, Value: make([]byte, 2000)}))(b)
+	kit.Check(b, p.Close(b.ctx))
+}
+
+// These are the outcomes that docs/guides/backpressure.md gives for an outage that is longer than a hold.
+func TestClientsInALongOutage(t *testing.T) {
+	t.Parallel()
+	eachSender(t, func(t *testing.T, client string) {
+		b := newBoundedBroker(t, 0, 2000, "t")
+		b.makeRoom(25 * time.Second)
+		records := numbered(100)
+		b.fill()
+		got := b.settledOutcome("t", records, b.sendAll(client, records))
+		t.Logf("%+v", got)
+		switch client {
+		case "kafka-go":
+			got.Lost = 0
+			got.Reordered = 0
+		case "sarama":
+			got.Failed = 0
+			got.Reordered = 0
+		case "kafka-python":
+			got.Failed = 0
+		case "librdkafka":
+			got.Reordered = 0
+		case "kafkajs":
+			got.Failed = 0
+			got.Repeated = 0
+		}
+		kit.Eq(t, "outcome beside what the guide says", got, outcome{})
+	})
+}
+
+// Records pass three topics by one producer. A held request for the first topic stands before those that would make room in it, unless
+// the client has a connection for each. The hold must then end, and the stages send again what has failed.
+func TestPipelineWithOneProducer(t *testing.T) {
+	t.Parallel()
+	var all sync.WaitGroup
+	defer all.Wait()
+	for client, newProducer := range sharedProducers {
+		all.Go(func() {
+			t.Run(client, func(t *testing.T) {
+				b := newBoundedBroker(t, 0, 8000, "a", "b", "c")
+				began := time.Now()
+				send := newProducer(b.run)
+				deliver := func(ctx context.Context, topic string, records []keyed) {
+					for len(records) > 0 && ctx.Err() == nil {
+						failed := send(topic, records)
+						records = slices.DeleteFunc(slices.Clone(records), func(r keyed) bool { return !slices.Contains(failed, r.value) })
+					}
+				}
+				b.addStage("a", func(ctx context.Context, records []keyed) { deliver(ctx, "b", records) })
+				b.addStage("b", func(ctx context.Context, records []keyed) { deliver(ctx, "c", records) })
+				b.addStage("c", func(context.Context, []keyed) { <-time.After(100 * time.Millisecond) })
+
+				records := numbered(500)
+				for some := range slices.Chunk(records, 10) {
+					deliver(b.ctx, "a", some)
+				}
+				eventually(b.run, "records that have not arrived", 0, func() int { return b.outcomeOf("c", records, nil).Lost })
+				t.Logf("%+v in %v", b.outcomeOf("c", records, nil), time.Since(began))
+				kit.Eq(t, "repeated", b.outcomeOf("c", records, nil).Repeated, 0)
+			})
+		})
+	}
+}
+
+// addStage reads a topic in a group, and commits what handle has returned from.
+func (b boundedBroker) addStage(topic string, handle func(context.Context, []keyed)) {
+	c := kit.Must(b.eng.NewConsumer(b.ctx, stream.ConsumerConfig{Group: topic, Topics: []string{topic}}))(b)
+	b.background(func(ctx context.Context) {
+		for batch := range c.Batches(ctx, 10, 0) {
+			var records []keyed
+			for _, record := range batch {
+				records = append(records, keyed{string(record.Key), string(record.Value)})
+			}
+			handle(ctx, records)
+		}
+	})
+}
+
+// A group of franz-go that starts at the end commits nothing before its first record, which the bound must therefore let in.
+func TestKafkaGroupJoinsAtTheEnd(t *testing.T) {
+	b := newBoundedBroker(t, 0, 2000, "t")
+	b.fill()
+	kit.Check(t, b.eng.Admin().SetOffsets(b.ctx, "old", stream.Offsets{{Topic: "t"}: {Offset: 1}}))
+	cl := newKgo(b.run, kgo.ConsumerGroup("new"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	eventually(b.run, "members", true, func() bool {
+		_, generation := cl.GroupMetadata()
+		return generation > 0
+	})
+	<-time.After(time.Second) // a list of readers is used for half of that
+	p := kit.Must(b.eng.NewProducer(b.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), FailWhenFull: true}))(t)
+	kit.Must(p.ProduceSync(b.ctx, &stream.Record{Topic: "t"}))(t)
 }

@@ -34,11 +34,10 @@ type program struct {
 	stderr  bytes.Buffer
 }
 
-func (p *program) start(r *run) {
+// command prepares a program in testdata, with the broker and the clients in its environment.
+func (r *run) command(ctx context.Context, args []string) *exec.Cmd {
 	dir := kit.Must(filepath.Abs(*clientsDir))(r)
-	var ctx context.Context
-	ctx, p.cancel = context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, p.command[0], p.command[1:]...)
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	// The signal lets a program print where it hangs and end its children.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
@@ -47,6 +46,13 @@ func (p *program) start(r *run) {
 	kit.Must(os.ReadDir(cmd.Dir))(r)
 	cmd.Env = append(cmd.Environ(), "BROKER="+r.addr, "SECURE_BROKER="+r.secureAddr, "CA_FILE="+r.caFile,
 		"NODE_PATH="+filepath.Join(dir, "node_modules"), "CLASSPATH="+filepath.Join(dir, "kafka-jars", "*"))
+	return cmd
+}
+
+func (p *program) start(r *run) {
+	var ctx context.Context
+	ctx, p.cancel = context.WithCancel(context.Background())
+	cmd := r.command(ctx, p.command)
 	p.stderr.Reset()
 	cmd.Stderr = &p.stderr
 	p.stdin = kit.Must(cmd.StdinPipe())(r)
