@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -65,6 +66,34 @@ func TestRefusedFirstBatchIsNotOvertaken(t *testing.T) {
 		kit.Eq(r.t, "offset of the first batch", r.produced(sequence(0)).BaseOffset, 1)
 		r.commitOffset(2)
 		kit.Eq(r.t, "offset of the second batch", r.produced(sequence(1)).BaseOffset, 2)
+	})
+}
+
+// A group without an offset starts at the end that its client asks for, which may be a whole bound after it has joined (C8).
+func TestGroupStartsWhereItsClientAsks(t *testing.T) {
+	withBound(t, func(r *rig) {
+		isFull := func() bool { return r.produced(r.produceRequest(sizedBatch(10), 0)).ErrorCode != 0 }
+		askForEnd := func() {
+			partitions := []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: listLatest, CurrentLeaderEpoch: -1}}
+			call[kmsg.Response](r.rawClient, &kmsg.ListOffsetsRequest{
+				Version: 4, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: partitions}},
+			})
+		}
+		kit.Check(r.t, r.eng.Admin().SetOffsets(r.t.Context(), "new", stream.Offsets{{Topic: "t", Partition: 1}: {}}))
+		r.put(sizedBatch(10), 0)
+		r.commitOffset(1)
+		kit.Advance(time.Minute)
+		call[kmsg.Response](r.rawClient, &kmsg.OffsetFetchRequest{
+			Version: 5, Group: "new", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}},
+		})
+		kit.Eq(r.t, "is full before the group has started", isFull(), true)
+		askForEnd()
+		kit.Eq(r.t, "is full after it has started", isFull(), false)
+
+		r.commitOffset(2)
+		kit.Advance(time.Minute)
+		askForEnd()
+		kit.Eq(r.t, "is full after a later look at the end", isFull(), true)
 	})
 }
 
