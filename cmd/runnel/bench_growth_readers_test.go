@@ -3,10 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -50,30 +50,31 @@ var callsBesideReaders = map[string]func(w *readerWorld){
 		kit.Must(w.producer.ProduceSync(w.Context(), &stream.Record{Topic: "t0"}))(w)
 	},
 	"CreateTopic": func(w *readerWorld) {
-		w.serial++
 		kit.Check(w, w.engine.Admin().CreateTopic(w.Context(), fmt.Sprint("new", w.serial), stream.TopicConfig{}))
 	},
 }
 
-// measure returns the cost of a call and of what it wakes. It first lets time pass, so that a bound has to find its readers anew.
-func (w *readerWorld) measure(run func(*readerWorld), pass func(time.Duration)) cost {
-	pass(600 * time.Millisecond)
+// measure returns the cost of a call, and of what it wakes before settle returns. It first changes the bound of t0, which then has to find
+// its readers anew, as it does twice a second.
+func (w *readerWorld) measure(run func(*readerWorld), settle func()) cost {
+	w.serial++
+	kit.Must(w.engine.Admin().EnsureTopic(w.Context(), "t0", stream.TopicConfig{MaxBacklogBytes: int64(1<<30 + w.serial)}))(w)
+	settle()
 	return costOf(func() {
 		run(w)
-		pass(50 * time.Millisecond)
+		settle()
 	})
 }
 
 // BenchmarkGrowthBesideReaders is BenchmarkGrowth for 500 and 5000 running groups.
 func BenchmarkGrowthBesideReaders(b *testing.B) {
 	usual, large := newReaderWorld(b, 500), newReaderWorld(b, 5000)
-	time.Sleep(6 * time.Second) // until the first automatic commits are over
 	for name, run := range callsBesideReaders {
 		b.Run(name, func(b *testing.B) {
 			var costs comparison
 			for b.Loop() {
-				costs.usual = append(costs.usual, usual.measure(run, time.Sleep))
-				costs.large = append(costs.large, large.measure(run, time.Sleep))
+				costs.usual = append(costs.usual, usual.measure(run, runtime.Gosched))
+				costs.large = append(costs.large, large.measure(run, runtime.Gosched))
 			}
 			costs.report(b, false)
 		})
@@ -86,8 +87,8 @@ func TestGrowthBesideReaders(t *testing.T) {
 		for name, run := range callsBesideReaders {
 			var costs comparison
 			for range 3 {
-				costs.usual = append(costs.usual, usual.measure(run, kit.Advance))
-				costs.large = append(costs.large, large.measure(run, kit.Advance))
+				costs.usual = append(costs.usual, usual.measure(run, synctest.Wait))
+				costs.large = append(costs.large, large.measure(run, synctest.Wait))
 			}
 			costs.check(t, name, false)
 		}
