@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
@@ -209,7 +210,14 @@ func (a admin) SendMessage(ctx context.Context, name string, letter mail.Letter)
 	if err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, q.Operator.Send(ctx, &letter))
+	return letter.SendWithin(ctx, a.e.b.QueueGates, func(l mail.Letter) error {
+		var gates *bound.Set
+		isCounted := l.Admission == mail.IsAdmitted && letter.Admission != mail.IsAdmitted // by SendWithin, at these very gates
+		if l.Start != nil && !isCounted {
+			gates = a.e.b.QueueGates(l.Start.Topic)
+		}
+		return a.e.confirm(ctx, q.Operator.Send(ctx, &l, gates))
+	})
 }
 
 func (a admin) RepairJob(ctx context.Context, name string, r operator.Repair) (repeated []string, _ error) {

@@ -13,9 +13,9 @@ import (
 
 // AdmitWithKey is Admit for a record with a key, which may be nil. With a Scope, only the first record of each key is checked.
 func (c *Caller) AdmitWithKey(ctx context.Context, gates *Set, topic string, key []byte, load Load, scope *Scope) (Ticket, error) {
-	if key == nil || !gates.boundsKeys() {
+	if key == nil || !gates.BoundsKeys() {
 		t, err := c.Admit(ctx, gates, topic, load, scope)
-		if key == nil || err != nil || !gates.boundsKeys() {
+		if key == nil || err != nil || !gates.BoundsKeys() {
 			return t, err
 		}
 		t.Settle() // a queue in another process has just told of its bound on keys
@@ -34,7 +34,8 @@ func (c *Caller) AdmitWithKey(ctx context.Context, gates *Set, topic string, key
 	return t, nil
 }
 
-func (s *Set) boundsKeys() bool {
+// BoundsKeys reports whether one of the queues has a bound on each key.
+func (s *Set) BoundsKeys() bool {
 	return slices.ContainsFunc(s.gates, func(g *Gate) bool { return g.config.Keys.IsOn() })
 }
 

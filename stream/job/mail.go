@@ -45,6 +45,10 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, the repeat is accepted. If the
 // dropped message came from Send, the repeat can start a job. Otherwise it only reaches a job that is open.
 //
+// If the id has no open job and the queue or the key of start is full, the call waits for room like Enqueue, or fails with
+// Config.Producer.FailWhenFull. After stream.ErrFull, the message is not stored. No bound refuses a message to an open job, or the job that
+// such a message starts later.
+//
 // The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored.
 //
 // Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box. The error is stream.ErrRecordTooLarge if
@@ -67,7 +71,11 @@ func SendOrStart[T any](ctx context.Context, q *Queue, start stream.Record, box,
 		record.Partition = max(placed[0].Partition, -1)
 	}
 	id := string(lastHeader(start.Headers, stream.HeaderJobID))
-	return send(ctx, q, mail.Letter{ID: id, Box: box, Key: key, Start: record}, value)
+	letter := mail.Letter{ID: id, Box: box, Key: key, Start: record}
+	if q.failsWhenFull {
+		letter.Admission = mail.FailsWhenFull
+	}
+	return send(ctx, q, letter, value)
 }
 
 // send sends a letter with this value.

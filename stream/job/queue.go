@@ -90,8 +90,9 @@ type Queue struct {
 	admin    stream.Admin
 	probe    client.StepProbe // nil outside tests
 
-	partitioner stream.Partitioner // of the producer; nil: the default
-	partitions  sync.Map           // from a topic to its partitionCount
+	failsWhenFull bool               // as the producer does
+	partitioner   stream.Partitioner // of the producer; nil: the default
+	partitions    sync.Map           // from a topic to its partitionCount
 
 	handlers sync.Map // from the name of a kind to its handler
 
@@ -142,6 +143,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	logger := client.LoggerOrDefault(config.Logger)
 	q := &Queue{
 		config: config.queueConfig(), logger: client.RateLimitedLogger(logger), admin: c.Admin(), partitioner: config.Producer.Partitioner,
+		failsWhenFull: config.Producer.FailWhenFull,
 	}
 	*hidden.Of(q) = queueInside{Client: c, Name: config.Name}
 	q.mu.warnings = map[[2]string]bool{}

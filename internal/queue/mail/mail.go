@@ -38,6 +38,8 @@ type Letter struct {
 	Value   []byte
 	// Start, if set, is enqueued if the id has no open job, or if its job succeeds or aborts with the message unread; see Starter.
 	Start *jobtable.StartRecord
+	// Admission says how the start meets the bounds, if it is enqueued at once.
+	Admission Admission
 }
 
 // Check returns an error unless the letter is within the limits. It needs no lock.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -14,10 +15,10 @@ import (
 )
 
 // Send durably puts a letter into its box, unless it is a repeat, and wakes the job with its id. If the letter has a start and the id
-// no open job, it returns once a job has been enqueued.
+// no open job, it returns once a job has been enqueued. gates are those of the start's topic, or nil.
 // Errors: kafka.ErrUnknownJob, ErrBufferFull, ErrDiskFull; ErrInvalidRecord and ErrRecordTooLarge for the limits; ErrInvalidConfig for a
-// start in a topic of another queue.
-func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
+// start in a topic of another queue; those of Letter.TakeRoom.
+func (o *Operator) Send(ctx context.Context, letter *mail.Letter, gates *bound.Set) error {
 	q := o.queue
 	if q.IsReadOnly {
 		return kafka.ErrReadOnly
@@ -32,7 +33,9 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 	if err := q.LockWithin(ctx); err != nil {
 		return err
 	}
-	number, err := o.deliver(*letter, noJob)
+	var ticket bound.Ticket
+	defer ticket.Settle()
+	number, err := o.deliver(*letter, noJob, gates, &ticket)
 	mayStart := err == nil && letter.Start != nil
 	var pin *mail.Pin
 	if mayStart {
@@ -49,8 +52,8 @@ func (o *Operator) Send(ctx context.Context, letter *mail.Letter) error {
 }
 
 // deliver stores a letter, and returns the number of the new message, or 0 if the letter is a repeat. noJob is the error from looking up
-// the letter's id. Since that lookup, the job may have ended or begun its next round.
-func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ error) {
+// the letter's id. Since that lookup, the job may have ended or begun its next round. If the letter starts a job, deliver sets ticket.
+func (o *Operator) deliver(letter mail.Letter, noJob error, gates *bound.Set, ticket *bound.Ticket) (number int64, _ error) {
 	q := o.queue
 	cameWithStart := letter.Start != nil
 	if cameWithStart {
@@ -76,6 +79,9 @@ func (o *Operator) deliver(letter mail.Letter, noJob error) (number int64, _ err
 	case isDue || o.ids.HasSuccessor(letter.ID): // a successor may turn out to be no open job
 		return o.deliverAhead(&letter, dropped, letter.Start != nil && !isDue)
 	case letter.Start != nil:
+		if *ticket, err = letter.TakeRoom(gates); err != nil {
+			return 0, err
+		}
 		if err := mail.NoteSentToDead(q, letter.ID); err != nil { // no other job can have left the mail that is there
 			return 0, err
 		}

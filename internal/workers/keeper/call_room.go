@@ -10,7 +10,8 @@ import (
 // roomCall asks how many more jobs the queues of a topic take. On Kafka, a keeper knows only its own queue.
 type roomCall struct {
 	topic   string
-	refused int64 // records that the client has refused since its last call, for the keeper's metrics
+	refused int64         // records that the client has refused since its last call, for the keeper's metrics
+	place   bound.PlaceID // the client's in the keeper's line; 0 unless its producers wait
 
 	reading    bound.Reading
 	boundsKeys bool // the queue has MaxOpenJobsPerKey
@@ -20,6 +21,7 @@ func (r *roomCall) arguments(c *codec) {
 	c.text(&r.topic)
 	number(c, &r.refused)
 	c.require(r.refused >= 0)
+	number(c, &r.place)
 }
 
 func (r *roomCall) results(c *codec) {
@@ -56,5 +58,9 @@ func (r *roomCall) serve(ctx context.Context, in *incoming) error {
 	}
 	r.boundsKeys = q.BoundsKeys()
 	r.reading, err = gates.Read(ctx)
+	// Without a turn, calls in the keeper's process, or a client that always asks just before this one, could take all room.
+	if err == nil && r.place != 0 && gates.AskForTurn(ctx, r.place) == nil {
+		r.reading.Room = max(r.reading.Room, 1)
+	}
 	return err
 }

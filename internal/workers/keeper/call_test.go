@@ -121,11 +121,11 @@ func sampleCalls() []call {
 			}}},
 			Next: query.UndoCursor{Job: place, Note: "b"}, IsLast: true,
 		}},
-		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Start: &jobtable.StartRecord{
+		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Admission: mail.IsAdmitted, Start: &jobtable.StartRecord{
 			Topic: "t", Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{stream.JobID("id")},
 		}}},
 		&holdCall{worker: "w", number: 3},
-		&roomCall{"t", 2, bound.Reading{Room: -1, Full: kafka.FullError{Bound: "MaxWait", Limit: 3, Reader: "q", RetryAfter: 4, Key: "k"}}, true},
+		&roomCall{"t", 2, 7, bound.Reading{Room: -1, Full: kafka.FullError{Bound: "MaxWait", Limit: 3, Reader: "q", RetryAfter: 4, Key: "k"}}, true},
 		&keyRoomCall{bound.KeyQuery{Keys: []int64{-5}, ListsCrowded: true}, 2, bound.KeyReading{Limit: 4, Open: map[int64]int64{-5: 1, 7: 3}, Others: 2}},
 		&busiestKeysCall{second, []backend.BusyKey[stream.Job]{{Jobs: 2, IsAtLeast: true, Job: stream.Job{Record: stream.Record{Key: []byte("k")}}}}},
 	}

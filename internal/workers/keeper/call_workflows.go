@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 
+	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/operator"
@@ -19,7 +20,14 @@ func (c *Client) SendMessage(ctx context.Context, queue string, letter mail.Lett
 	if letter.Key == "" {
 		shouldRetry = c.unlessSent
 	}
-	return c.write(ctx, queue, &sendCall{letter: letter}, shouldRetry)
+	gatesOf := func(topic string) *bound.Set {
+		remote := c.gateFor(queue, topic)
+		remote.noteEnqueue()
+		remote.noteRefusal()
+		gates, _ := c.Gates(topic)
+		return gates
+	}
+	return letter.SendWithin(ctx, gatesOf, func(l mail.Letter) error { return c.write(ctx, queue, &sendCall{letter: l}, shouldRetry) })
 }
 
 type sendCall struct {
@@ -39,6 +47,8 @@ func (s *sendCall) arguments(c *codec) {
 		c.bytes(&r.Key)
 		c.bytes(&r.Value)
 		list(c, &r.Headers, (*codec).header)
+		number(c, &s.letter.Admission)
+		c.require(s.letter.Admission == mail.TakesKnownRoom || s.letter.Admission == mail.IsAdmitted) // a keeper does not wait
 	})
 }
 

@@ -114,7 +114,7 @@ var errorKinds = []error{
 	kafka.ErrInconsistentProtocol, kafka.ErrGroupNotEmpty, kafka.ErrGroupFull, kafka.ErrLeaseLost, kafka.ErrJobCancelled,
 	kafka.ErrDiskFull, kafka.ErrPartitionFailed, kafka.ErrMetaFailed, kafka.ErrStorage, kafka.ErrCorrupt,
 	kafka.ErrTxnAborted, kafka.ErrBufferFull, kafka.ErrOffsetOutOfRange, ErrAway,
-	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns, kafka.ErrSignalRefused,
+	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns, kafka.ErrSignalRefused, kafka.ErrFull,
 }
 
 // keeperError is an error that the keeper has returned.

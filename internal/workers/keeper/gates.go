@@ -65,7 +65,7 @@ func (c *Client) gateFor(queue, topic string) *remoteGate {
 		return remotes[i]
 	}
 
-	added := &remoteGate{client: c, queue: queue, topic: topic}
+	added := &remoteGate{client: c, queue: queue, topic: topic, place: bound.NewPlaceID()}
 	added.keyGate = bound.NewKeyGate(bound.KeyConfig{Measure: added.measureKeys, Queue: queue, Logger: c.logger})
 	added.gate = bound.NewGate(bound.Config{Measure: added.measure, Queue: queue, Keys: added.keyGate, Logger: c.logger})
 	t := topicGates{remotes: slices.Insert(slices.Clone(remotes), i, added)}
@@ -83,6 +83,7 @@ func (c *Client) gateFor(queue, topic string) *remoteGate {
 type remoteGate struct {
 	client       *Client
 	queue, topic string
+	place        bound.PlaceID
 	gate         *bound.Gate
 	keyGate      *bound.KeyGate
 	isExact      atomic.Bool // the gate's reading is a new answer about a bound
@@ -128,6 +129,17 @@ func (r *remoteGate) noteEnqueue() {
 		r.forget()
 	}
 	r.mu.enqueuedAt = time.Now()
+}
+
+// noteRefusal has the next record wait for a new answer, after the keeper has found no room for a job. Its own jobs may have used up the
+// room of the last answer, or the bound may be new. Under a bound on keys alone, the keeper refuses all jobs, and that is no news.
+func (r *remoteGate) noteRefusal() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.isBounded || !r.keyGate.IsOn() {
+		r.mu.isBounded = true
+		r.gate.Outdate()
+	}
 }
 
 // isInUse needs mu. A call that waits for room is a use too.
@@ -196,6 +208,9 @@ func (r *remoteGate) takeUnreported() int64 {
 
 // ask makes one call, which ends at the latest when the client closes.
 func (r *remoteGate) ask(request *roomCall) {
+	if r.gate.Counts().Waiting > 0 {
+		request.place = r.place
+	}
 	err := r.client.try(context.Background(), r.queue, request)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -126,9 +126,9 @@ func TestLateCommitAmongSkippedRows(t *testing.T) {
 	w.wantPayments("a", "b", "late", "c")
 }
 
-// Loops that wait for room do not keep all of it from the relay (C8).
+// Loops that wait for room do not keep all of it from the relay (C9).
 func TestRelayGetsItsTurn(t *testing.T) {
-	for _, place := range []string{"engine", "server"} {
+	for _, place := range []string{"engine", "server", "client's gate"} {
 		t.Run(place, func(t *testing.T) {
 			onSQLite(t, func(w *world) {
 				ctx, cancel := context.WithCancel(w.t.Context())
@@ -139,6 +139,9 @@ func TestRelayGetsItsTurn(t *testing.T) {
 				if place != "engine" {
 					connect, _ := w.newServer()
 					w.client = connect()
+				}
+				if place == "client's gate" {
+					kit.Must(w.client.NewQueue(ctx, config))(w.t)
 				}
 				q := kit.Must(w.eng.NewQueue(ctx, config))(w.t)
 				running.Go(func() {
