@@ -1,10 +1,14 @@
 package interop
 
 import (
-	"bytes"
+	"bufio"
+	"context"
+	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -22,8 +26,8 @@ type keyed struct{ key, value string }
 // sendFunc sends records with one call, and returns the values that the client reports as failed. It is safe for concurrent use.
 type sendFunc func(topic string, records []keyed) (failed []string)
 
-// sharedProducers return a Go client's producer.
-var sharedProducers = map[string]func(r *run) sendFunc{
+// goProducers return a Go client's producer.
+var goProducers = map[string]func(r *run) sendFunc{
 	"franz-go": func(r *run) sendFunc {
 		cl := kit.Must(kgo.NewClient(kgo.SeedBrokers(r.addr)))(r)
 		r.Cleanup(cl.Close)
@@ -83,7 +87,8 @@ var sharedProducers = map[string]func(r *run) sendFunc{
 	},
 }
 
-// sendingPrograms take a topic, read lines of a key and a value, and print the values that have failed.
+// sendingPrograms read lines of a topic with pairs of a key and a value, and send each line without waiting. For each record they print
+// its topic, its value, and "ok" or "failed".
 var sendingPrograms = map[string][]string{
 	"librdkafka":   append(python("bound/send.py"), "librdkafka"),
 	"kafka-python": append(python("bound/send.py"), "kafka-python"),
@@ -91,28 +96,101 @@ var sendingPrograms = map[string][]string{
 	"java":         java("bound/Send.java"),
 }
 
-// sendAll sends records to the run's topic with any client, ten at a time. It returns the values that have failed.
+// programProducer is a running one of sendingPrograms.
+type programProducer struct {
+	*run
+	mu      sync.Mutex
+	stdin   io.Writer
+	results map[[2]string]chan bool // by topic and value; true if the record was sent
+}
+
+func startProgramProducer(r *run, client string) *programProducer {
+	kit.Must(os.ReadDir("testdata/bound"))(r) // for the test cache
+	ctx, stop := context.WithCancel(r.ctx)
+	cmd := r.command(ctx, sendingPrograms[client])
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	p := &programProducer{run: r, stdin: kit.Must(cmd.StdinPipe())(r), results: map[[2]string]chan bool{}}
+	lines := bufio.NewScanner(kit.Must(cmd.StdoutPipe())(r))
+	kit.Check(r, cmd.Start())
+
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		for lines.Scan() {
+			words := strings.Fields(lines.Text())
+			p.mu.Lock()
+			p.results[[2]string(words)] <- words[2] == "ok"
+			p.mu.Unlock()
+		}
+	})
+	r.Cleanup(func() {
+		stop()
+		reading.Wait()
+		_ = cmd.Wait() // the answers count, not the exit status
+		if r.Failed() {
+			r.Logf("the program's output: %.8000s", &stderr)
+		}
+	})
+	return p
+}
+
+// start passes records to the program. wait returns the values that have failed, or have no answer when the run ends.
+func (p *programProducer) start(topic string, records []keyed) (wait func() []string) {
+	line := topic
+	var results []chan bool
+	p.mu.Lock()
+	for _, record := range records {
+		line += " " + record.key + " " + record.value
+		result := make(chan bool, 1)
+		p.results[[2]string{topic, record.value}] = result
+		results = append(results, result)
+	}
+	p.mu.Unlock()
+	fmt.Fprintln(p.stdin, line)
+
+	return func() (failed []string) {
+		for i, result := range results {
+			isSent := false
+			select {
+			case isSent = <-result:
+			case <-p.ctx.Done():
+			}
+			if !isSent {
+				failed = append(failed, records[i].value)
+			}
+		}
+		return failed
+	}
+}
+
+// newProducer returns the producer of any client.
+func (r *run) newProducer(client string) sendFunc {
+	if goProducers[client] != nil {
+		return goProducers[client](r)
+	}
+	p := startProgramProducer(r, client)
+	return func(topic string, records []keyed) []string { return p.start(topic, records)() }
+}
+
+// sendAll sends records to the run's topic, ten at a time, and returns the values that have failed. It waits for each call, except with a
+// client whose calls are asynchronous.
 func (r *run) sendAll(client string, records []keyed) (failed []string) {
-	if newProducer := sharedProducers[client]; newProducer != nil {
-		send := newProducer(r)
+	if goProducers[client] != nil || client == "kafkajs" {
+		send := r.newProducer(client)
 		for some := range slices.Chunk(records, 10) {
 			failed = append(failed, send(r.topic, some)...)
 		}
 		return failed
 	}
 
-	var lines []string
-	for _, record := range records {
-		lines = append(lines, record.key+" "+record.value)
+	p := startProgramProducer(r, client)
+	var waits []func() []string
+	for some := range slices.Chunk(records, 10) {
+		waits = append(waits, p.start(r.topic, some))
+		<-time.After(100 * time.Millisecond) // so that several requests are under way
 	}
-	kit.Must(os.ReadDir("testdata/bound"))(r) // for the test cache
-	cmd := r.command(r.ctx, append(slices.Clone(sendingPrograms[client]), r.topic))
-	cmd.Stdin = strings.NewReader(strings.Join(lines, "\n"))
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	output, err := cmd.Output()
-	if err != nil {
-		r.Fatalf("%v: %.8000s", err, &stderr)
+	for _, wait := range waits {
+		failed = append(failed, wait()...)
 	}
-	return strings.Fields(string(output))
+	return failed
 }

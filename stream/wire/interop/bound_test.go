@@ -138,7 +138,7 @@ func (b boundedBroker) background(fn func(context.Context)) {
 func eachSender(t *testing.T, test func(t *testing.T, client string)) {
 	var all sync.WaitGroup
 	defer all.Wait()
-	for _, client := range slices.AppendSeq(slices.Collect(maps.Keys(sharedProducers)), maps.Keys(sendingPrograms)) {
+	for _, client := range slices.AppendSeq(slices.Collect(maps.Keys(goProducers)), maps.Keys(sendingPrograms)) {
 		all.Go(func() {
 			t.Run(client, func(t *testing.T) {
 				if sendingPrograms[client] != nil && *clientsDir == "" {
@@ -188,6 +188,7 @@ func TestClientsInALongOutage(t *testing.T) {
 		b.fill()
 		got := b.settledOutcome("t", records, b.sendAll(client, records))
 		t.Logf("%+v", got)
+		kit.Check(t, b.ctx.Err())
 		switch client {
 		case "kafka-go":
 			got.Lost = 0
@@ -211,34 +212,30 @@ func TestClientsInALongOutage(t *testing.T) {
 // the client has a connection for each. The hold must then end, and the stages send again what has failed.
 func TestPipelineWithOneProducer(t *testing.T) {
 	t.Parallel()
-	var all sync.WaitGroup
-	defer all.Wait()
-	for client, newProducer := range sharedProducers {
-		all.Go(func() {
-			t.Run(client, func(t *testing.T) {
-				b := newBoundedBroker(t, 0, 8000, "a", "b", "c")
-				began := time.Now()
-				send := newProducer(b.run)
-				deliver := func(ctx context.Context, topic string, records []keyed) {
-					for len(records) > 0 && ctx.Err() == nil {
-						failed := send(topic, records)
-						records = slices.DeleteFunc(slices.Clone(records), func(r keyed) bool { return !slices.Contains(failed, r.value) })
-					}
-				}
-				b.addStage("a", func(ctx context.Context, records []keyed) { deliver(ctx, "b", records) })
-				b.addStage("b", func(ctx context.Context, records []keyed) { deliver(ctx, "c", records) })
-				b.addStage("c", func(context.Context, []keyed) { <-time.After(100 * time.Millisecond) })
+	eachSender(t, func(t *testing.T, client string) {
+		b := newBoundedBroker(t, 0, 8000, "a", "b", "c")
+		began := time.Now()
+		send := b.newProducer(client)
+		deliver := func(ctx context.Context, topic string, records []keyed) {
+			for len(records) > 0 && ctx.Err() == nil {
+				failed := send(topic, records)
+				records = slices.DeleteFunc(slices.Clone(records), func(r keyed) bool { return !slices.Contains(failed, r.value) })
+			}
+		}
+		b.addStage("a", func(ctx context.Context, records []keyed) { deliver(ctx, "b", records) })
+		b.addStage("b", func(ctx context.Context, records []keyed) { deliver(ctx, "c", records) })
+		b.addStage("c", func(context.Context, []keyed) { <-time.After(100 * time.Millisecond) })
 
-				records := numbered(500)
-				for some := range slices.Chunk(records, 10) {
-					deliver(b.ctx, "a", some)
-				}
-				eventually(b.run, "records that have not arrived", 0, func() int { return b.outcomeOf("c", records, nil).Lost })
-				t.Logf("%+v in %v", b.outcomeOf("c", records, nil), time.Since(began))
-				kit.Eq(t, "repeated", b.outcomeOf("c", records, nil).Repeated, 0)
-			})
-		})
-	}
+		records := numbered(500)
+		for some := range slices.Chunk(records, 10) {
+			deliver(b.ctx, "a", some)
+		}
+		eventually(b.run, "records that have not arrived", 0, func() int { return b.outcomeOf("c", records, nil).Lost })
+		t.Logf("%+v in %v", b.outcomeOf("c", records, nil), time.Since(began))
+		if client != "kafkajs" { // see TestClientsInALongOutage
+			kit.Eq(t, "repeated", b.outcomeOf("c", records, nil).Repeated, 0)
+		}
+	})
 }
 
 // addStage reads a topic in a group, and commits what handle has returned from.

@@ -2,18 +2,17 @@ import java.util.*;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Sends the lines of its input with the Java client's defaults, and prints each value that fails. See bound_test.go. */
+/** A producer with the Java client's defaults. See sendingPrograms in bound_senders_test.go. */
 public class Send {
-    public static void main(String[] args) throws Exception {
+    public static void main(String[] args) {
         Map<String, Object> config = Map.of("bootstrap.servers", System.getenv("BROKER"));
-        try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
-            var in = new Scanner(System.in);
-            for (int i = 1; in.hasNext(); i++) {
-                var record = new ProducerRecord<>(args[0], in.next(), in.next());
-                producer.send(record, (metadata, error) -> {
-                    if (error != null) System.out.println(record.value());
-                });
-                if (i % 10 == 0) Thread.sleep(10);
+        var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+        for (var in = new Scanner(System.in); in.hasNextLine(); ) {
+            var words = in.nextLine().split(" ");
+            for (int i = 1; i < words.length; i += 2) {
+                var record = new ProducerRecord<>(words[0], words[i], words[i + 1]);
+                producer.send(record, (metadata, error) ->
+                    System.out.println(record.topic() + " " + record.value() + (error == null ? " ok" : " failed")));
             }
         }
     }

@@ -1,16 +1,17 @@
-// Sends the lines of its input with the defaults of KafkaJS, and prints each value of a call that fails. See bound_test.go.
-const { readFileSync } = require('node:fs')
+// A producer with the defaults of KafkaJS. See sendingPrograms in bound_senders_test.go.
+const { createInterface } = require('node:readline')
 const { Kafka, logLevel } = require('kafkajs')
 
 async function main() {
-  const records = readFileSync(0, 'utf8').split('\n').map(line => line.split(' ')).map(([key, value]) => ({ key, value }))
   const producer = new Kafka({ brokers: [process.env.BROKER], logLevel: logLevel.NOTHING }).producer()
   await producer.connect()
-  while (records.length > 0) {
-    const messages = records.splice(0, 10)
-    await producer.send({ topic: process.argv[2], messages }).catch(() => messages.forEach(m => console.log(m.value)))
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [topic, ...words] = line.split(' ')
+    const messages = []
+    while (words.length > 0) messages.push({ key: words.shift(), value: words.shift() })
+    const report = outcome => () => messages.forEach(m => console.log(topic, m.value, outcome))
+    producer.send({ topic, messages }).then(report('ok'), report('failed'))
   }
-  await producer.disconnect()
 }
 
 main()
