@@ -270,7 +270,7 @@ type TopicConfig struct {
 	// group counts as having just joined. An offset before the log start counts as none.
 	//
 	// The bound is soft. Below it, a record or a call of ProduceAll of any size is accepted. A transaction is checked only at its first
-	// record in the topic. The bound deletes nothing: with DeleteFinished, a partition's files stay below three times the bound, or 1 MiB,
+	// record in the topic. The bound deletes nothing: with DeleteFinished, a partition's files stay near three times the bound, or 1 MiB,
 	// and otherwise the retention decides.
 	//
 	// A topic that is compacted or has a queue cannot have the setting (ErrInvalidConfig), and Kafka returns ErrUnsupported.
