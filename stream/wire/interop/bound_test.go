@@ -134,24 +134,27 @@ func (b boundedBroker) background(fn func(context.Context)) {
 	})
 }
 
+// skipWithoutClients keeps a test that waits in real time out of a plain run. Package wire tests the same rules in virtual time.
+func skipWithoutClients(t *testing.T) {
+	if *clientsDir == "" {
+		t.Skip("waits in real time; needs -clients")
+	}
+}
+
 // eachSender runs a test for all clients at once, since they mostly wait.
 func eachSender(t *testing.T, test func(t *testing.T, client string)) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	for _, client := range slices.AppendSeq(slices.Collect(maps.Keys(goProducers)), maps.Keys(sendingPrograms)) {
 		all.Go(func() {
-			t.Run(client, func(t *testing.T) {
-				if sendingPrograms[client] != nil && *clientsDir == "" {
-					t.Skip("needs -clients")
-				}
-				test(t, client)
-			})
+			t.Run(client, func(t *testing.T) { test(t, client) })
 		})
 	}
 }
 
 // With its defaults, each client gets its records into a topic that is often full: all of them, once and in order.
 func TestClientsAtABound(t *testing.T) {
+	skipWithoutClients(t)
 	t.Parallel()
 	for _, roundTrip := range []time.Duration{0, 20 * time.Millisecond} {
 		t.Run(fmt.Sprint(roundTrip), func(t *testing.T) {
@@ -180,6 +183,7 @@ func (b boundedBroker) fill() {
 
 // These are the outcomes that docs/guides/backpressure.md gives for an outage that is longer than a hold.
 func TestClientsInALongOutage(t *testing.T) {
+	skipWithoutClients(t)
 	t.Parallel()
 	eachSender(t, func(t *testing.T, client string) {
 		b := newBoundedBroker(t, 0, 2000, "t")
@@ -211,6 +215,7 @@ func TestClientsInALongOutage(t *testing.T) {
 // Records pass three topics by one producer. A held request for the first topic stands before those that would make room in it, unless
 // the client has a connection for each. The hold must then end, and the stages send again what has failed.
 func TestPipelineWithOneProducer(t *testing.T) {
+	skipWithoutClients(t)
 	t.Parallel()
 	eachSender(t, func(t *testing.T, client string) {
 		b := newBoundedBroker(t, 0, 8000, "a", "b", "c")
@@ -254,6 +259,7 @@ func (b boundedBroker) addStage(topic string, handle func(context.Context, []key
 
 // A group of franz-go that starts at the end commits nothing before its first record, which the bound must therefore let in.
 func TestKafkaGroupJoinsAtTheEnd(t *testing.T) {
+	skipWithoutClients(t)
 	b := newBoundedBroker(t, 0, 2000, "t")
 	b.fill()
 	kit.Check(t, b.eng.Admin().SetOffsets(b.ctx, "old", stream.Offsets{{Topic: "t"}: {Offset: 1}}))

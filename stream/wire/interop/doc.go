@@ -18,6 +18,6 @@
 // client, and then checks the log with a separate connection. The topic's name is also the group id and the
 // transactional id. The Go clients share the steps in scenarios_test.go. The other programs are in testdata.
 // share_test.go compares the responses to single requests of share groups, and names those that differ from Kafka's.
-// bound_test.go sends to full topics with the defaults of each client.
+// bound_test.go sends to full topics with the defaults of each client. It waits in real time, so it runs only with -clients.
 // shards_test.go feeds a processor with shards from Java, librdkafka and sarama, each with its default partitioner.
 package interop
