@@ -2,6 +2,8 @@ package wire
 
 import (
 	"bytes"
+	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -182,5 +184,32 @@ func TestMemoryOfHeldRequests(t *testing.T) {
 		kit.Eq(t, "beyond the budget", r.refusedAfter(r.patientRequest(size, 0)), 0)
 		kit.Advance(2 * maxHold)
 		kit.Eq(t, "memory afterwards", []int{r.s.requestMemory.used, r.s.holdMemory.used}, []int{0, 0})
+	})
+}
+
+// A queue's bound holds a request like a topic's, and the end of a job lets it pass.
+func TestHoldAtAQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, rigConfig{})
+		q := kit.Must(r.eng.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}, MaxOpenJobs: 1}))(t)
+		r.put(sizedBatch(10), 0)
+		req := r.patientRequest(10, 0, 1)
+		kit.Eq(t, "first hold", r.refusedAfter(req), maxHold)
+		kit.Eq(t, "in the same outage", r.refusedAfter(req), 0)
+
+		other := r.another()
+		other.send(req)
+		kit.Advance(5 * time.Second)
+		kit.Eq(t, "ends during the hold", []int64{r.endOf(0), r.endOf(1)}, []int64{1, 0})
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		running.Go(func() { _ = q.Run(ctx, func(context.Context, *stream.Delivery) error { return nil }) })
+		began := time.Now()
+		for _, answer := range other.receive(req).(*kmsg.ProduceResponse).Topics[0].Partitions {
+			kit.Eq(t, "code", answer.ErrorCode, 0)
+		}
+		kit.Eq(t, "further wait", time.Since(began).Round(time.Second), 0)
 	})
 }
