@@ -206,6 +206,47 @@ func TestFullQueue(t *testing.T) {
 	})
 }
 
+// redirectingClient has its producers write the records for "alias" to "jobs".
+type redirectingClient struct {
+	stream.Client
+	producers atomic.Int64
+}
+
+type redirectingProducer struct{ stream.Producer }
+
+func (c *redirectingClient) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
+	if c.producers.Add(1) > 1000 {
+		return nil, stream.ErrClosed // a loop that spins would keep virtual time from passing
+	}
+	p, err := c.Client.NewProducer(ctx, config)
+	return redirectingProducer{p}, err
+}
+
+func (p redirectingProducer) ProduceSync(ctx context.Context, record *stream.Record) (stream.Receipt, error) {
+	redirected := *record
+	redirected.Topic = strings.Replace(record.Topic, "alias", "jobs", 1)
+	return p.Producer.ProduceSync(ctx, &redirected)
+}
+
+// A program's wrapper may give topics other names, such as those of a tenant.
+func TestFullTopicUnderAnotherName(t *testing.T) {
+	withRig(t, func(r *rig) {
+		client := &redirectingClient{Client: r.eng}
+		r.client = client
+		lift := streamtest.FillTopic(r.t, r.eng, "jobs")
+		r.start(cron.Job{Name: "hourly", Schedule: "@hourly", Topic: "alias"})
+		time.Sleep(90 * time.Minute)
+		kit.Eq(r.t, "few sessions", client.producers.Load() < 100, true)
+		lift()
+		time.Sleep(time.Minute)
+		r.requireTicks("1 01:00")
+
+		streamtest.FillTopic(r.t, r.eng, "jobs") // the turn is used up
+		time.Sleep(time.Hour)
+		r.requireTicks("1 01:00")
+	})
+}
+
 func TestMissingTopicDelaysOnlyItsJob(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.start(hourly, cron.Job{Name: "other", Schedule: "@hourly", Topic: "later"})

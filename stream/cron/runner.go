@@ -85,8 +85,9 @@ func (r *runner) run(ctx context.Context) error {
 
 // pauseAfter waits until the next session should follow one that has failed.
 func (r *runner) pauseAfter(ctx context.Context, err error) {
-	if errors.Is(err, stream.ErrFull) && len(r.turns.Refused()) > 0 {
-		r.turns.Await(ctx, sessionBackoff.Longest, r.job.Topic)
+	full := r.turns.Refused() // a wrapper of the client may have given the job's topic another name
+	if errors.Is(err, stream.ErrFull) && len(full) > 0 {
+		r.turns.Await(ctx, sessionBackoff.Longest, full...)
 		return
 	}
 	r.backoff = sessionBackoff.Next(r.backoff)
@@ -122,7 +123,7 @@ func (r *runner) session(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.turns.Done(r.job.Topic)
+		r.turns.Done(r.turns.Refused()...)
 	}
 }
 
