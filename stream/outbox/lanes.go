@@ -110,6 +110,19 @@ func (s *session) roundInLanes(ctx context.Context) (more bool, err error) {
 // settleIDs brings lanes.settled up to date. newest has just been read.
 func (s *session) settleIDs(ctx context.Context, newest row) error {
 	ls := &s.lanes
+	if ls.settled.id != 0 {
+		// Ids are used again after a restore, and in SQLite after the newest rows were deleted. The floors rest on this row, so it is
+		// checked before another takes its place.
+		_, exists, err := s.tables.stateOf(ctx, ls.settled.id, ls.settled.token)
+		if err != nil {
+			return err
+		}
+		if !exists {
+			ls.settled, ls.candidate = row{}, row{}
+			ls.rewind()
+		}
+	}
+
 	if newest.id-ls.settled.id > maxRows { // fewer rows are quick to go through again
 		// Without an answer, the floors stay where they are. That costs only time.
 		writers, err := s.tables.openWriters(ctx)
@@ -125,17 +138,7 @@ func (s *session) settleIDs(ctx context.Context, newest row) error {
 			ls.writers = writers
 		}
 	}
-	if ls.settled.id == 0 {
-		return nil
-	}
-
-	// Ids are used again after a restore, and in SQLite after the newest rows were deleted.
-	_, exists, err := s.tables.stateOf(ctx, ls.settled.id, ls.settled.token)
-	if !exists {
-		ls.settled, ls.candidate = row{}, row{}
-		ls.rewind()
-	}
-	return err
+	return nil
 }
 
 // sendLane sends the first rows of a lane, and reports whether it may have more up to the id last. That id must have been read before the

@@ -5,6 +5,7 @@ package drivers
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -108,6 +109,27 @@ func TestLargeSkippedBacklog(t *testing.T) {
 		if w.Dialect == outbox.SQLite {
 			w.atMost("the wait of a row with a used id", time.Since(began), 5*time.Second)
 		}
+	})
+}
+
+// SQLite uses the ids of deleted rows again. The new rows keep their order, even if they reach far beyond the deleted ones.
+func TestManyRowsReplaceSkippedOnes(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		streamtest.CreateTopic(w.t, w.eng, payments, 1)
+		streamtest.FillTopic(w.t, w.eng, topic)
+		w.add(numbered("order", 600)...)
+		w.start()
+		w.pay("first")
+
+		values := numbered("payment", 1200)
+		var records []stream.Record
+		for _, value := range values {
+			records = append(records, payment(value))
+		}
+		w.exec("DELETE FROM runnel_outbox WHERE id > 1")
+		w.addRecords(records...)
+		w.pay("last")
+		w.wantPayments(slices.Concat([]string{"first"}, values, []string{"last"})...)
 	})
 }
 
