@@ -36,6 +36,7 @@ type refusedTopic struct {
 	refusedAt time.Time
 	asked     int
 	askAt     time.Time // when to ask again
+	isNew     bool      // see NewlyRefused
 	hasTurn   bool
 	isInUse   bool // the last Ask has reported true
 }
@@ -58,6 +59,7 @@ func (t *Turns) noteRefusal(topic string, where line, ask func(context.Context, 
 	if t.mu.topics[topic] == nil {
 		t.mu.topics[topic] = &refusedTopic{asks: map[line]func(context.Context) error{}, refusedAt: time.Now()}
 	}
+	t.mu.topics[topic].isNew = true
 	if asks := t.mu.topics[topic].asks; asks[where] == nil {
 		id := NewPlaceID()
 		asks[where] = func(ctx context.Context) error { return ask(ctx, id) }
@@ -80,6 +82,19 @@ func (t *Turns) Refused() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Sorted(maps.Keys(t.mu.topics))
+}
+
+// NewlyRefused returns those of Refused that have refused a record since the last call.
+func (t *Turns) NewlyRefused() (topics []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for topic, refused := range t.mu.topics {
+		if refused.isNew {
+			refused.isNew = false
+			topics = append(topics, topic)
+		}
+	}
+	return topics
 }
 
 // Ask reports whether the loop should now write to all of some topics. A turn in one of them keeps until the others have theirs, and

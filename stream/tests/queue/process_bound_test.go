@@ -87,3 +87,61 @@ func TestProcessGetsTurnsInTwoOutputs(t *testing.T) {
 		streamtest.RequireValues(t, streamtest.ReadAll(t, r.eng, "a"), "first")
 	})
 }
+
+// A partition whose own output has room goes on, even if it was once refused: in one transaction with another, or by an output of its own.
+func TestProcessGoesOnBesideAStuckPartition(t *testing.T) {
+	for name, wasFull := range map[string]bool{"refused together": false, "refused by its own output": true} {
+		t.Run(name, func(t *testing.T) {
+			withRunnelRig(t, boundsNoTopic, 0, func(t *testing.T, r *queueRig) {
+				outputs := []string{"stuck", "healthy"}
+				rig.Create(t, r.direct(), "in", 2)
+				for _, topic := range outputs {
+					rig.Create(t, r.direct(), topic, 1)
+				}
+				streamtest.FillTopic(t, r.eng, "stuck")
+				lift := func() {}
+				if wasFull {
+					lift = streamtest.FillTopic(t, r.eng, "healthy")
+				}
+				p := kit.Must(r.eng.NewProducer(r.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+				send := func(count int) {
+					for i := range 2 * count {
+						kit.Must(p.ProduceSync(r.ctx, &stream.Record{Topic: "in", Partition: int32(i % 2)}))(t)
+					}
+				}
+				send(1)
+
+				config := stream.ProcessConfig{
+					MaxRecords: 10, Producer: stream.ProducerConfig{TransactionalID: "p"},
+					Consumer: stream.ConsumerConfig{Group: "p", Topics: []string{"in"}, Reset: stream.ResetEarliest},
+				}
+				ctx, cancel := context.WithCancel(r.ctx)
+				var running sync.WaitGroup
+				defer running.Wait()
+				defer cancel()
+				var calls atomic.Int64
+				c := r.client()
+				running.Go(func() {
+					kit.Is(t, c.Process(ctx, config, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+						calls.Add(1)
+						for _, record := range rs {
+							if _, err := tx.ProduceSync(ctx, &stream.Record{Topic: outputs[record.Partition]}); err != nil {
+								return err
+							}
+						}
+						return nil
+					}), context.Canceled)
+				})
+				kit.Advance(time.Minute)
+				send(29)
+				kit.Advance(time.Minute)
+				lift()
+				kit.Advance(5 * time.Minute)
+				kit.Eq(t, "records in the output with room", len(streamtest.ReadAll(t, r.eng, "healthy")), 30)
+				before := calls.Load()
+				kit.Advance(5 * time.Minute)
+				kit.Eq(t, "further calls", calls.Load()-before, 0)
+			})
+		})
+	}
+}
