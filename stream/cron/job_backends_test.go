@@ -87,3 +87,25 @@ func TestInstancesOnAClusterAreQuiet(t *testing.T) {
 		kit.Eq(t, "log", r.log.String(), "")
 	})
 }
+
+// Ticks pass the bound of their key, and count towards it.
+func TestTicksAtAFullKey(t *testing.T) {
+	job := cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs", Key: []byte("key")}
+	for name, start := range map[string]func(*rig){
+		"Run":       func(r *rig) { r.start(job) },
+		"Scheduler": func(r *rig) { r.schedule(job) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withEachBackend(t, func(r *rig) {
+				ctx := r.t.Context()
+				r.queue(stream.QueueConfig{Group: "q", MaxOpenJobsPerKey: 1})
+				start(r)
+				time.Sleep(210 * time.Second)
+				r.requireTicks("1 00:01, 1 00:02, 1 00:03")
+				p := kit.Must(r.client.NewProducer(ctx, stream.ProducerConfig{FailWhenFull: true}))(r.t)
+				_, err := p.ProduceSync(ctx, &stream.Record{Topic: "jobs", Key: job.Key})
+				kit.Says(r.t, err, stream.ErrFull, "MaxOpenJobsPerKey")
+			})
+		})
+	}
+}

@@ -105,3 +105,25 @@ func TestUpdatesBesideAFullOutput(t *testing.T) {
 		r.wantOut("1")
 	})
 }
+
+// A processor's records pass the bound of their key in a queue, and count towards it.
+func TestOutputAtAFullKey(t *testing.T) {
+	inBubble(t, false, func(r *rig) {
+		r.ensure(out.Topic, stream.TopicConfig{})
+		kit.Must(r.eng.NewQueue(r.Context(), stream.QueueConfig{Group: "q", Topics: []string{out.Topic}, MaxOpenJobsPerKey: 1}))(r)
+		r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, rec record) error {
+				out.Produce(tx, rec.Key, fmt.Sprint(rec.Value.N))
+				return nil
+			})
+		})
+		for n := range int64(3) {
+			r.send("a", n)
+			kit.Advance(time.Second)
+		}
+		r.wantOut("0", "1", "2")
+		p := kit.Must(r.eng.NewProducer(r.Context(), stream.ProducerConfig{FailWhenFull: true}))(r)
+		_, err := p.ProduceSync(r.Context(), &stream.Record{Topic: out.Topic, Key: []byte("a")})
+		kit.Says(r, err, stream.ErrFull, "MaxOpenJobsPerKey")
+	})
+}
