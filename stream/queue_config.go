@@ -169,7 +169,7 @@ type QueueConfig struct {
 	//
 	// The queue keeps a count in memory for each key that has open jobs. After a start, the first record with a key waits until the
 	// queue has counted its backlog. Without PerKey or RatePerKey, the bound makes the queue store each waiting job that has a key by
-	// itself, as it does a job with an id.
+	// itself, as it does a job with an id. There, a job that was in work or dead when the bound was set may count only from its next start.
 	MaxOpenJobsPerKey int
 }
 

@@ -8,6 +8,7 @@
 //	turns.go    how Runnel's own loops wait for room between their attempts
 //	scope.go    the records of a call or a transaction, which are checked once
 //	keygate.go  the room of each key of a queue
+//	keyline.go  the turns of other processes that wait for a key
 //	keys.go     how a producer meets that bound
 //	wire.go     what a server and the cluster's client tell each other
 //

@@ -28,6 +28,9 @@ type KeyQuery struct {
 	Keys []int64 // by HashKey
 	// ListsCrowded asks for all keys that have more than half of the limit.
 	ListsCrowded bool
+	// Awaited are those of Keys for which calls wait. Place is that of their process in KeyLines, or 0 in the queue's own process.
+	Awaited []int64
+	Place   PlaceID
 }
 
 // KeyReading is one measurement of the open jobs of a queue's keys.
@@ -213,12 +216,18 @@ func (k *KeyGate) lockWithListing(ctx context.Context) error {
 }
 
 func (k *KeyGate) newGate(hash int64, key string) *Gate {
+	var gate *Gate
 	measure := func(ctx context.Context) (Reading, error) {
-		reading, err := k.config.Measure(ctx, KeyQuery{Keys: []int64{hash}})
+		asked := KeyQuery{Keys: []int64{hash}}
+		if gate.Counts().Waiting > 0 {
+			asked.Awaited = asked.Keys
+		}
+		reading, err := k.config.Measure(ctx, asked)
 		full := kafka.FullError{Bound: kafka.MaxOpenJobsPerKey, Limit: reading.Limit, Reader: k.config.Queue, Key: key}
 		return Reading{Room: reading.roomOf(hash), Full: full, HoldsFor: reading.HoldsFor}, err
 	}
-	return NewGate(Config{Measure: measure, Queue: k.config.Queue, Logger: k.config.Logger})
+	gate = NewGate(Config{Measure: measure, Queue: k.config.Queue, Logger: k.config.Logger})
+	return gate
 }
 
 // useOf needs mu.

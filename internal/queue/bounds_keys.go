@@ -9,7 +9,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
@@ -102,19 +101,20 @@ func (q *Queue) readKeys(ctx context.Context, asked bound.KeyQuery, reading *bou
 	reading.Limit = limit
 	reading.Others = limit
 	reading.Open = map[int64]int64{}
+	uncommitted := q.tally.CountUncommitted(q.ledger, partitions)
 	if crowded := q.tally.Crowded(); asked.ListsCrowded && len(crowded) <= maxCrowded {
 		maps.Copy(reading.Open, crowded)
 		reading.Others = q.tally.AmpleUpTo()
-	}
-	for _, key := range asked.Keys {
-		reading.Open[key] = q.tally.Open(key)
-	}
-	for key, uncommitted := range keys.CountUncommitted(q.ledger, partitions) {
-		open := q.tally.Open(key) + uncommitted
-		if _, isListed := reading.Open[key]; isListed || open > reading.Others {
-			reading.Open[key] = open
+		for key, jobs := range uncommitted {
+			if open := q.tally.Open(key) + jobs; open > reading.Others {
+				reading.Open[key] = open
+			}
 		}
 	}
+	for _, key := range asked.Keys {
+		reading.Open[key] = q.tally.Open(key) + uncommitted[key]
+	}
+	q.keyLines.Serve(asked, reading)
 	return false, nil
 }
 

@@ -59,6 +59,7 @@ type Queue struct {
 	// These hold producers back at the queue's bounds; see bounds.go.
 	gate      *bound.Gate
 	keyGate   *bound.KeyGate
+	keyLines  bound.KeyLines
 	isBounded atomic.Bool
 	tally     keys.Tally
 	mainKey   mainKey

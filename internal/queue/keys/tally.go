@@ -2,6 +2,7 @@ package keys
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -19,6 +20,10 @@ type Tally struct {
 	crowded map[int64]int64 // above AmpleUpTo
 	others  map[int64]int64
 	peak    int // of the number of keys, since the maps were made
+
+	// The last result of CountUncommitted, and its records.
+	uncommitted   map[int64]int64
+	uncommittedIn []recordRange
 }
 
 // Reset forgets all counts. Call it when jobs have left a table without an event.
@@ -68,17 +73,35 @@ func (t *Tally) Complete(p *ledger.Partition) (more bool, _ error) {
 
 // CountUncommitted counts the records of open transactions by their keys, which no table has. Transactions would otherwise all take the
 // same room of a key. It reads no more than one step of a census, and skips what it cannot read.
-func CountUncommitted(q *ledger.Queue, partitions []*ledger.Partition) map[int64]int64 {
-	counts := map[int64]int64{}
-	q.SetBudget(stepBudget)
+//
+// Each key that waits is measured by itself, so the counts are kept until the records differ. The map must not be changed or kept.
+func (t *Tally) CountUncommitted(q *ledger.Queue, partitions []*ledger.Partition) map[int64]int64 {
+	var ranges []recordRange
 	for _, p := range partitions {
 		spans, _ := p.Table.Scan(jobtable.Uncommitted.Index(), jobtable.Start, stepBudget/lookCost)
 		for _, span := range spans {
-			_, _ = visitKeys(p, span.Offset, span.End(), func(key, _ int64) { counts[key]++ })
+			ranges = append(ranges, recordRange{p, span.Offset, span.End()})
 		}
 	}
+	if slices.Equal(ranges, t.uncommittedIn) {
+		return t.uncommitted
+	}
+
+	counts := map[int64]int64{}
+	q.SetBudget(stepBudget)
+	for _, r := range ranges {
+		_, _ = visitKeys(r.partition, r.from, r.to, func(key, _ int64) { counts[key]++ })
+	}
 	delete(counts, 0)
+	t.uncommitted = counts
+	t.uncommittedIn = ranges
 	return counts
+}
+
+// recordRange is the offsets [from, to) of a partition.
+type recordRange struct {
+	partition *ledger.Partition
+	from, to  int64
 }
 
 // lookCost is what it costs of a budget to read the key of a span or a record.

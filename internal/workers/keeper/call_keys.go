@@ -21,6 +21,8 @@ type keyRoomCall struct {
 func (k *keyRoomCall) arguments(c *codec) {
 	list(c, &k.asked.Keys, number[int64])
 	c.flag(&k.asked.ListsCrowded)
+	list(c, &k.asked.Awaited, number[int64])
+	number(c, &k.asked.Place)
 	number(c, &k.refused)
 	c.require(k.refused >= 0)
 }

@@ -126,7 +126,10 @@ func sampleCalls() []call {
 		}}},
 		&holdCall{worker: "w", number: 3},
 		&roomCall{"t", 2, 7, bound.Reading{Room: -1, Full: kafka.FullError{Bound: "MaxWait", Limit: 3, Reader: "q", RetryAfter: 4, Key: "k"}}, true},
-		&keyRoomCall{bound.KeyQuery{Keys: []int64{-5}, ListsCrowded: true}, 2, bound.KeyReading{Limit: 4, Open: map[int64]int64{-5: 1, 7: 3}, Others: 2}},
+		&keyRoomCall{
+			bound.KeyQuery{Keys: []int64{-5}, ListsCrowded: true, Awaited: []int64{-5}, Place: 3}, 2,
+			bound.KeyReading{Limit: 4, Open: map[int64]int64{-5: 1, 7: 3}, Others: 2},
+		},
 		&busiestKeysCall{second, []backend.BusyKey[stream.Job]{{Jobs: 2, IsAtLeast: true, Job: stream.Job{Record: stream.Record{Key: []byte("k")}}}}},
 	}
 }

@@ -78,6 +78,8 @@ func (r *remoteGate) addQuestion(asked bound.KeyQuery) (_ *keyQuestion, deadline
 	question := keys.next
 	query := &question.call.asked
 	query.Keys = append(query.Keys, asked.Keys...)
+	query.Awaited = append(query.Awaited, asked.Awaited...)
+	query.Place = r.place
 	query.ListsCrowded = query.ListsCrowded || asked.ListsCrowded
 	if keys.running == nil {
 		r.startNextQuestion()
