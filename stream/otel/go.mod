@@ -6,7 +6,7 @@ go 1.26.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20270105211406-923fe7df7d2c
+	github.com/runnelmq/runnel v0.0.0-20270106063834-44b2df701730
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
