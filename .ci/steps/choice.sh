@@ -37,9 +37,10 @@ exercised=(
   internal/tool/perf 'internal/tool/perf/... internal/tool/chart internal/tool/host internal/tool/stats'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile
     examples/relay/... internal/bound'
-  stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture"
+  stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture/..."
+  internal/torture 'internal/torture/...'
   stream/web 'internal/tool/pages'
-  cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture'
+  cmd/runnel 'internal/tool/... internal/processor/look internal/processor/export internal/processor/repair internal/torture/...'
   bench/internal/versus 'bench bench/internal/... bench/nexmark bench/store bench/systems/... internal/tool/chart internal/tool/host'
 )
 
@@ -48,7 +49,7 @@ suites=(
   crash_race "$crash_tested"
   sabotage "$crash_tested"
   kafka 'go.mod stream/cluster internal/client internal/workers/... internal/tool/move internal/test/realkafka'
-  clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement internal/intercept internal/torture'
+  clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement internal/intercept internal/torture/...'
   outbox 'stream/outbox/...'
   remote 'go.mod stream/remote/... internal/copies/... cmd/runnel internal/test/realminio'
   browser 'stream/web internal/tool/pages'

@@ -17,6 +17,8 @@ import (
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/torture"
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -100,7 +102,7 @@ func tortureCommand(a *app) *cobra.Command {
 	namesFlag(c, &config.Without, "without", "leave out these kinds of `faults`; final-refusal:invoices does so only for that topic")
 	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")
 	flags.Func("only", "try only this `fault`, as a report prints it", func(s string) error {
-		fault, err := torture.ParseFault(s)
+		fault, err := plan.ParseFault(s)
 		config.Only = &fault
 		return err
 	})
@@ -125,7 +127,7 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	config.Partitions = int(*f.partitions)
 	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
 	if !f.secondInstance {
-		config.Without = append(config.Without, torture.SecondInstanceKinds...)
+		config.Without = append(config.Without, plan.SecondInstanceKinds...)
 	}
 	config.HasCheck = f.check != ""
 	config.Spell, config.Progress = spellFlag, a.tortureProgress()
@@ -197,14 +199,14 @@ func (a *app) readRecords(format *inputFormat, topic, path string) (records []st
 	return records, nil
 }
 
-var settingFlags = map[torture.Setting]string{
-	torture.SettingInput: "--input", torture.SettingOutput: "--output", torture.SettingOtherTopics: "--other-topics",
-	torture.SettingPartitions: "--partitions", torture.SettingExactlyOnce: "--exactly-once", torture.SettingIgnore: "--ignore",
-	torture.SettingCheck: "--check", torture.SettingWithout: "--without", torture.SettingMaxRuns: "--max-runs",
-	torture.SettingQuiet: "--quiet-time", torture.SettingPatience: "--patience",
+var settingFlags = map[verdict.Setting]string{
+	verdict.SettingInput: "--input", verdict.SettingOutput: "--output", verdict.SettingOtherTopics: "--other-topics",
+	verdict.SettingPartitions: "--partitions", verdict.SettingExactlyOnce: "--exactly-once", verdict.SettingIgnore: "--ignore",
+	verdict.SettingCheck: "--check", verdict.SettingWithout: "--without", verdict.SettingMaxRuns: "--max-runs",
+	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience",
 }
 
-func spellFlag(s torture.Setting, values ...string) string {
+func spellFlag(s verdict.Setting, values ...string) string {
 	if len(values) == 0 {
 		return settingFlags[s]
 	}
@@ -243,7 +245,7 @@ type tortureResult struct {
 }
 
 type tortureFinding struct {
-	Problem     torture.Problem `json:"problem"`
+	Problem     verdict.Problem `json:"problem"`
 	Records     []jsonRecord    `json:"records,omitempty"`
 	CheckError  string          `json:"check_error,omitempty"`
 	Fault       string          `json:"fault"`
@@ -255,9 +257,9 @@ type tortureFinding struct {
 }
 
 type untriedSteps struct {
-	Request torture.Step `json:"request"`
-	Name    string       `json:"name,omitempty"`
-	Marks   []int64      `json:"at"`
+	Request plan.Step `json:"request"`
+	Name    string    `json:"name,omitempty"`
+	Marks   []int64   `json:"at"`
 }
 
 func (a *app) printTortureReport(report *torture.Report) error {
@@ -266,9 +268,9 @@ func (a *app) printTortureReport(report *torture.Report) error {
 		result.Untried = append(result.Untried, untriedSteps{u.Step, u.Name, u.Marks})
 	}
 	var replay string
-	var verdict error
+	var failure error
 	if f := report.Finding; f != nil {
-		replay, verdict = replayCommand(a.args, f.Fault), errFinding
+		replay, failure = replayCommand(a.args, f.Fault), errFinding
 		result.Finding = &tortureFinding{
 			Problem: f.Problem, CheckError: f.CheckError, Fault: f.Fault.String(), Description: f.Fault.Describe(),
 			Requests: f.Requests, Cause: f.Cause, Replay: replay, Log: f.Log,
@@ -279,18 +281,18 @@ func (a *app) printTortureReport(report *torture.Report) error {
 	}
 
 	if a.out.json {
-		return errors.Join(a.out.result(result, ""), verdict)
+		return errors.Join(a.out.result(result, ""), failure)
 	}
 	for _, line := range report.Lines(replay) {
 		if err := a.out.textf("%s", line); err != nil {
 			return err
 		}
 	}
-	return verdict
+	return failure
 }
 
 // replayCommand returns the command line args with --only for a fault.
-func replayCommand(args []string, fault torture.Fault) string {
+func replayCommand(args []string, fault plan.Fault) string {
 	own := ownArgs(args)
 	only := []string{"--only", fault.String()}
 	if slices.ContainsFunc(own, func(arg string) bool { return arg == "--only" || strings.HasPrefix(arg, "--only=") }) {

@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 )
 
 // campaign is all runs for one service.
 type campaign struct {
 	config Config
+	rules  verdict.Rules
 	clock  clock
 	ports  ports
 }
@@ -23,7 +27,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &campaign{config: config}
+	c := &campaign{config: config, rules: config.rules()}
 	defer c.ports.close()
 	// The clock has to outlive ctx, since a run needs it to stop.
 	clockCtx, stopClock := context.WithCancel(context.Background())
@@ -37,9 +41,9 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	faults := b.plan(config.Without)
+	faults := b.Steps.Faults(config.Without)
 	if config.Only != nil {
-		faults = []Fault{*config.Only}
+		faults = []plan.Fault{*config.Only}
 	}
 	if len(faults) == 0 {
 		return nil, errors.New("there is no fault to try: all kinds are left out, or the service neither produces nor commits")
@@ -80,9 +84,9 @@ func (c *campaign) showProgress(tried, planned int) {
 var errFound = errors.New("another run has found a mistake")
 
 // tryAll tries the first Config.MaxRuns faults, and fills in the report.
-func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []Fault, report *Report) error {
+func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []plan.Fault, report *Report) error {
 	var mu sync.Mutex // guards the report, passed and misfires
-	passed := map[Fault]bool{}
+	passed := map[plan.Fault]bool{}
 	var misfires []error
 	runs := min(len(faults), c.config.MaxRuns)
 	c.showProgress(0, runs)
@@ -111,7 +115,7 @@ func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []Fault, repo
 	if report.Finding != nil {
 		return nil
 	}
-	report.Untried = untried(slices.DeleteFunc(faults, func(f Fault) bool { return passed[f] }))
+	report.Untried = untried(slices.DeleteFunc(faults, func(f plan.Fault) bool { return passed[f] }))
 	if err == nil && len(misfires) > 0 {
 		err = fmt.Errorf("%d of %d faults have never fired, so the service has not passed. The first: %w", len(misfires), runs, misfires[0])
 	}
@@ -120,8 +124,8 @@ func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []Fault, repo
 
 // attempt is the outcome of a fault. It has passed if both finding and misfire are nil.
 type attempt struct {
-	fault   Fault // as it has fired
-	finding *Finding
+	fault   plan.Fault // as it has fired
+	finding *verdict.Finding
 	misfire error // why it has never fired
 }
 
@@ -129,24 +133,24 @@ type attempt struct {
 const maxTries = 3
 
 // try makes runs with a fault until it has fired.
-func (c *campaign) try(ctx context.Context, b *baseline, fault Fault) (a attempt, _ error) {
+func (c *campaign) try(ctx context.Context, b *baseline, fault plan.Fault) (a attempt, _ error) {
 	for range maxTries {
 		res, err := c.execute(ctx, b, &fault)
 		if err != nil {
 			return a, err
 		}
 		if res.hasFired {
-			finding, err := c.judge(ctx, b, fault, res)
+			finding, err := c.judge(ctx, b, res)
 			return attempt{fault: fault, finding: finding}, err
 		}
 		if res.misfire != nil {
 			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s",
-				fault.Describe(), res.misfire, c.config.Spell(SettingWithout, SecondInstanceKinds...))
+				fault.Describe(), res.misfire, c.config.Spell(verdict.SettingWithout, plan.SecondInstanceKinds...))
 			return attempt{misfire: res.withExit(err)}, nil
 		}
 		a.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))
 		// The number of some steps varies, such as those that flush a buffer. The last of them then stands in.
-		if reached := res.levels[fault.Series]; reached > 0 && c.config.Only == nil && res.isRight(&c.config) {
+		if reached := res.steps.Levels[fault.Series]; reached > 0 && c.config.Only == nil && verdict.IsRight(&c.rules, &b.Clean, &res.Run) {
 			fault.Mark = reached
 		}
 	}
@@ -158,35 +162,24 @@ func (res *result) withExit(err error) error {
 	if res.lastExit != nil {
 		err = fmt.Errorf("%w\nAn instance has exited: %v", err, res.lastExit)
 	}
-	if res.log != "" {
-		err = fmt.Errorf("%w\nIts last output:\n%s", err, res.log)
+	if res.Log != "" {
+		err = fmt.Errorf("%w\nIts last output:\n%s", err, res.Log)
 	}
 	return err
 }
 
-// isRight reports whether a run has the right output, or has passed the check.
-func (res *result) isRight(config *Config) bool {
-	if config.HasCheck {
-		return res.checkErr == nil
-	}
-	d := res.difference
-	return d.isEmpty() || (!config.ExactlyOnce && len(d.missing) == 0)
-}
-
 // judge returns nil if a run whose fault has fired is right.
-func (c *campaign) judge(ctx context.Context, b *baseline, fault Fault, res *result) (*Finding, error) {
-	if res.isRight(&c.config) {
-		return nil, nil
-	}
+func (c *campaign) judge(ctx context.Context, b *baseline, res *result) (*verdict.Finding, error) {
+	finding := verdict.Judge(&c.rules, &b.Clean, &res.Run)
 	// An output with the time in it can be equal in two runs that start together. So new records call for another clean run.
-	if len(res.difference.foreign) > 0 && !c.config.HasCheck {
+	if finding != nil && !c.config.HasCheck && len(res.Output.DifferenceFrom(b.Output).Foreign) > 0 {
 		again, err := c.executeClean(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if err := c.compareClean(b.output, again.output); err != nil {
+		if err := verdict.CompareClean(&c.rules, b.Output, again.Output); err != nil {
 			return nil, err
 		}
 	}
-	return newFinding(&c.config, b, fault, res), nil
+	return finding, nil
 }

@@ -7,8 +7,31 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/stream"
 )
+
+// baseline is what the clean runs have shown.
+type baseline struct {
+	verdict.Clean
+	delays
+	// committed has the offsets of the group at their end. Some services never commit the last records of their input.
+	committed map[stream.TopicPartition]int64
+}
+
+func newBaseline(first, second *result) *baseline {
+	b := &baseline{
+		Clean:     verdict.Clean{Output: first.Output, Steps: plan.Common(first.steps, second.steps)},
+		delays:    delays{max(first.commitDelay, second.commitDelay), max(first.writeDelay, second.writeDelay)},
+		committed: map[stream.TopicPartition]int64{},
+	}
+	for tp, offset := range first.committed {
+		b.committed[tp] = min(offset, second.committed[tp])
+	}
+	b.Commits = sum(b.committed) > 0
+	return b
+}
 
 // runClean makes the two clean runs.
 func (c *campaign) runClean(ctx context.Context, report *Report) (*baseline, error) {
@@ -22,14 +45,14 @@ func (c *campaign) runClean(ctx context.Context, report *Report) (*baseline, err
 		return nil, err
 	}
 	first := results[0]
-	if err := c.compareClean(first.output, results[1].output); err != nil {
+	if err := verdict.CompareClean(&c.rules, first.Output, results[1].Output); err != nil {
 		return nil, err
 	}
 
 	c.noteBlindSpots(first, report)
 	if left := shortfall(first.committed, first.inputEnds); left > 0 && first.group != "" {
 		report.notef("Without a fault, the group %q leaves %d of %d input records uncommitted, so it reads them again after each restart. "+
-			"That has made the clean runs wait for %s.", first.group, left, sum(first.inputEnds), c.config.Spell(SettingPatience))
+			"That has made the clean runs wait for %s.", first.group, left, sum(first.inputEnds), c.config.Spell(verdict.SettingPatience))
 	}
 	if first.isLeaking {
 		report.notef("The service has not returned %v after its context ended. That makes each crash slow.", returnTime)
@@ -58,7 +81,7 @@ func (c *campaign) noteBlindSpots(clean *result, report *Report) {
 	}
 	if len(unjudged) > 0 {
 		report.notef("The service also writes to %q. A record that is lost there counts only if %s has the topic.",
-			unjudged, c.config.Spell(SettingOutput))
+			unjudged, c.config.Spell(verdict.SettingOutput))
 	}
 }
 
@@ -80,28 +103,28 @@ func (c *campaign) problemOfClean(res *result) string {
 	name := config.Spell
 	unread := shortfall(res.delivered, res.inputEnds)
 	switch {
-	case res.ending == endExiting && res.lastExit != nil:
+	case res.Ending == verdict.EndExiting && res.lastExit != nil:
 		return fmt.Sprintf("the service exits again and again: %v", res.lastExit)
-	case res.ending == endExiting:
+	case res.Ending == verdict.EndExiting:
 		return "the service exits again and again before it has committed its input"
-	case res.ending == endRestless && len(res.events) > 0:
+	case res.Ending == verdict.EndRestless && len(res.Events) > 0:
 		return fmt.Sprintf("the service is still at work after %v, which is %d times %s.\nThe last that it has done: %v",
-			runLimit*config.Patience, runLimit, name(SettingPatience), res.events[len(res.events)-1])
+			verdict.RunLimit*config.Patience, verdict.RunLimit, name(verdict.SettingPatience), res.Events[len(res.Events)-1])
 	case !res.hasConnected:
 		return fmt.Sprintf("the service has not connected to the address that it was given in %v; if it starts slowly, raise %s",
-			config.Patience, name(SettingPatience))
+			config.Patience, name(verdict.SettingPatience))
 	case config.Group != "" && !slices.Contains(res.groups, config.Group):
 		return fmt.Sprintf("the service has not used the group %q; its groups are %q", config.Group, res.groups)
-	case unread > 0 && !res.hasCommitted:
+	case unread > 0 && !res.HasCommitted:
 		return fmt.Sprintf("the service has not fetched %d of the %d records in %q", unread, sum(res.inputEnds), config.inputTopics())
-	case res.checkErr != nil:
+	case res.CheckErr != nil:
 		return fmt.Sprintf("%s fails: %v\nIf that is because the service does its work over %v after it commits, raise %s.",
-			name(SettingCheck), res.checkErr, config.Quiet, name(SettingQuiet))
-	case !config.HasCheck && len(res.output.records) == 0 && len(res.evidence.Written) > 0:
+			name(verdict.SettingCheck), res.CheckErr, config.Quiet, name(verdict.SettingQuiet))
+	case !config.HasCheck && len(res.Output.Records) == 0 && len(res.evidence.Written) > 0:
 		return fmt.Sprintf("the service has committed no record to %q.", config.Outputs)
-	case !config.HasCheck && len(res.output.records) == 0:
+	case !config.HasCheck && len(res.Output.Records) == 0:
 		return fmt.Sprintf("the service has committed no record to %q.\nIf it writes over %v after it commits its input, raise %s.",
-			config.Outputs, config.Quiet, name(SettingQuiet))
+			config.Outputs, config.Quiet, name(verdict.SettingQuiet))
 	}
 	return ""
 }
@@ -116,7 +139,7 @@ func (res *result) withClues(err error, config Config) error {
 	for _, topic := range slices.Sorted(maps.Keys(res.evidence.Missing)) {
 		if res.evidence.Written[topic] == 0 {
 			fmt.Fprintf(&clues, "\nIt has asked for the topic %q, which did not exist. %s creates it.",
-				topic, config.Spell(SettingOtherTopics, topic))
+				topic, config.Spell(verdict.SettingOtherTopics, topic))
 		}
 	}
 	for _, group := range slices.Sorted(maps.Keys(res.evidence.Groups)) {
@@ -125,27 +148,8 @@ func (res *result) withClues(err error, config Config) error {
 	if written := slices.Sorted(maps.Keys(res.evidence.Written)); len(written) > 0 {
 		fmt.Fprintf(&clues, "\nIt has written to %q.", written)
 	}
-	if res.log != "" {
-		fmt.Fprintf(&clues, "\nIts last output:\n%s", res.log)
+	if res.Log != "" {
+		fmt.Fprintf(&clues, "\nIts last output:\n%s", res.Log)
 	}
 	return fmt.Errorf("%w%s", err, clues.String())
-}
-
-// compareClean returns an error with advice if two runs without a fault have different outputs.
-func (c *campaign) compareClean(first, second multiset) error {
-	if c.config.HasCheck || second.differenceFrom(first).isEmpty() {
-		return nil
-	}
-	text := "two runs without a fault have different outputs, so a missing record would prove nothing."
-	if only := first.beyond(second); len(only) > 0 {
-		text += "\nOnly one has " + quoteFirst(only) + "."
-	}
-	if only := second.beyond(first); len(only) > 0 {
-		text += "\nOnly the other has " + quoteFirst(only) + "."
-	}
-	if parts := partsToIgnore(first, second, c.config.Ignore); parts != nil {
-		return fmt.Errorf("%s\nThey are equal with %s", text, c.config.Spell(SettingIgnore, parts...))
-	}
-	return fmt.Errorf("%s\nJudge the runs with %s instead, for example by an id in each record. If records are late, raise %s",
-		text, c.config.Spell(SettingCheck), c.config.Spell(SettingQuiet))
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -40,7 +42,7 @@ type Config struct {
 	// Without has the names of kinds that are left out. A name can be followed by a colon, and the one topic or group that it is for.
 	Without []string
 	// Only, if set, is the one fault that is tried.
-	Only *Fault
+	Only *plan.Fault
 
 	MaxRuns, Parallel int
 	Quiet, Patience   time.Duration
@@ -52,29 +54,11 @@ type Config struct {
 	IsVirtual bool
 
 	// Spell returns how the user writes a setting, for the advice in messages. It may have values.
-	Spell func(s Setting, values ...string) string
+	Spell func(s verdict.Setting, values ...string) string
 	// Progress, if set, is called with two zeros before the clean runs, again when the faults have been planned, and after each has been
 	// tried. The calls are not concurrent.
 	Progress func(tried, planned int)
 }
-
-// Setting names a field of Config that a message can advise on.
-type Setting int
-
-// These are the settings in messages.
-const (
-	SettingInput Setting = iota
-	SettingOutput
-	SettingOtherTopics
-	SettingPartitions
-	SettingExactlyOnce
-	SettingIgnore
-	SettingCheck
-	SettingWithout
-	SettingMaxRuns
-	SettingQuiet
-	SettingPatience
-)
 
 // Service is the service under test, with the state that it has in one run.
 type Service interface {
@@ -98,7 +82,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.Patience = cmp.Or(c.Patience, max(DefaultPatience, 3*c.Quiet))
 	c.Outputs = slices.Compact(slices.Sorted(slices.Values(c.Outputs)))
 	if c.IsVirtual {
-		c.Without = slices.Concat(c.Without, SecondInstanceKinds)
+		c.Without = slices.Concat(c.Without, plan.SecondInstanceKinds)
 	}
 
 	var errs []error
@@ -108,17 +92,17 @@ func (c Config) withDefaults() (Config, error) {
 		}
 	}
 	name := c.Spell
-	refuse(len(c.Input) == 0, "%s has no records", name(SettingInput))
-	refuse(len(c.Outputs) == 0 && !c.HasCheck, "%s or %s is needed, to judge a run", name(SettingOutput), name(SettingCheck))
+	refuse(len(c.Input) == 0, "%s has no records", name(verdict.SettingInput))
+	refuse(len(c.Outputs) == 0 && !c.HasCheck, "%s or %s is needed, to judge a run", name(verdict.SettingOutput), name(verdict.SettingCheck))
 	refuse(c.HasCheck && (c.ExactlyOnce || len(c.Ignore) > 0), "%s replaces the comparison, so %s and %s have no effect beside it",
-		name(SettingCheck), name(SettingExactlyOnce), name(SettingIgnore))
+		name(verdict.SettingCheck), name(verdict.SettingExactlyOnce), name(verdict.SettingIgnore))
 	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience) < 0, "a number or a duration is negative")
-	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(SettingPatience), name(SettingQuiet))
+	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(verdict.SettingPatience), name(verdict.SettingQuiet))
 	for _, part := range c.Ignore {
-		refuse(!isPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(SettingIgnore), part)
+		refuse(!verdict.IsPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(verdict.SettingIgnore), part)
 	}
 	for _, entry := range c.Without {
-		errs = append(errs, checkWithout(entry))
+		errs = append(errs, plan.CheckWithout(entry))
 	}
 	for _, topic := range c.topics() {
 		errs = append(errs, kafka.CheckTopicName(topic))
@@ -127,9 +111,13 @@ func (c Config) withDefaults() (Config, error) {
 		refuse(slices.Contains(c.Outputs, topic), "the topic %q is both an input and an output", topic)
 	}
 	if i := slices.IndexFunc(c.Input, func(r stream.Record) bool { return int(r.Partition) >= c.Partitions }); i >= 0 {
-		refuse(true, "a record of %q is for partition %d; raise %s", c.Input[i].Topic, c.Input[i].Partition, name(SettingPartitions))
+		refuse(true, "a record of %q is for partition %d; raise %s", c.Input[i].Topic, c.Input[i].Partition, name(verdict.SettingPartitions))
 	}
 	return c, errors.Join(errs...)
+}
+
+func (c *Config) rules() verdict.Rules {
+	return verdict.Rules{ExactlyOnce: c.ExactlyOnce, Ignore: c.Ignore, HasCheck: c.HasCheck, Patience: c.Patience, Spell: c.Spell}
 }
 
 // inputTopics returns the topics of the input, sorted.

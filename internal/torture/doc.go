@@ -5,21 +5,19 @@
 // They show the service's output and its requests. Each later run has one fault at one of those requests, and its output is compared with
 // theirs. An *instance* is one start of the service. It has a port of its own, so the run knows which instance has sent a request.
 //
+// Package plan says which faults are tried, and package verdict judges a run that is over. Both are pure. This package runs the service:
+//
 //	config.go     what a front passes in
 //	campaign.go   all runs for one service
 //	clean.go      the clean runs, and why they can fail
-//	fault.go      the kinds of faults, and how a fault finds its request
-//	plan.go       which faults are tried, and in which order
-//	run.go        one run: its engine, its instances, and its result
+//	run.go        one run: its instances, and its result
+//	engine.go     its broker
+//	status.go     how far the service has got
 //	observe.go    what a run learns from each request
-//	status.go     what its engine holds
 //	ending.go     when a run is over
 //	instance.go   the life of an instance, and what is left after its crash
 //	ports.go      the ports of the instances
 //	step.go       a request or a change of the service's state, on its way through the fault
-//	trace.go      the events of a run
-//	output.go     the comparison of outputs
-//	cause.go      the likely cause of a finding
 //	report.go     the result
 //	clock.go      time that passes more slowly on a busy machine
 //

@@ -6,23 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-)
-
-// ending says why a run has ended.
-type ending int8
-
-const (
-	notEnded ending = iota
-	// endPassed means that the fault has fired, and the output or the check has been found right while the service ran.
-	endPassed
-	// endFinished means that the service has committed its input and has come to rest, or has written too much already.
-	endFinished
-	// endIdle means that the service has rested for long, although it has not committed its input.
-	endIdle
-	// endExiting means that the service has exited again and again without committing anything new.
-	endExiting
-	// endRestless means that the service has not come to rest.
-	endRestless
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 )
 
 // These times are by the clock.
@@ -35,15 +19,10 @@ const (
 	idleTime = 10 * time.Second
 	// earlyCheckTime is how long a check may take while the service runs.
 	earlyCheckTime = 10 * time.Second
-	// runLimit times Config.Patience is the longest that a run takes.
-	runLimit = 10
 )
 
-// A run ends after so many exits in a row, or after fewer if no instance has reached the broker.
-const (
-	maxExits       = 10
-	maxFailedStart = 3
-)
+// maxFailedStarts takes the place of verdict.MaxExits while no instance has reached the broker.
+const maxFailedStarts = 3
 
 // supervisor is the state of supervise.
 type supervisor struct {
@@ -59,26 +38,26 @@ type supervisor struct {
 }
 
 // supervise keeps an instance running until the run is over.
-func (r *run) supervise() (ending, error) {
+func (r *run) supervise() (verdict.Ending, error) {
 	s := &supervisor{run: r, readAfter: -1, checkedAfter: -1}
-	for limit := r.clock.now() + runLimit*r.config.Patience; r.clock.now() < limit; {
+	for limit := r.clock.now() + verdict.RunLimit*r.config.Patience; r.clock.now() < limit; {
 		if err := r.startIfDown(); err != nil {
-			return notEnded, err
+			return verdict.NotEnded, err
 		}
 		if !chans.Sleep(r.ctx, tick) {
-			return notEnded, context.Cause(r.ctx)
+			return verdict.NotEnded, context.Cause(r.ctx)
 		}
 		if err := s.refreshStatus(); err != nil {
-			return notEnded, err
+			return verdict.NotEnded, err
 		}
-		if end := s.decide(); end != notEnded {
+		if end := s.decide(); end != verdict.NotEnded {
 			return end, nil
 		}
 		if s.mayCheckEarly && s.passesEarlyCheck() {
-			return endPassed, nil
+			return verdict.EndPassed, nil
 		}
 	}
-	return endRestless, nil
+	return verdict.EndRestless, nil
 }
 
 // refreshStatus reads the status when a series of changes has ended, since that takes time with a large output. It also does so each
@@ -101,15 +80,15 @@ func (s *supervisor) refreshStatus() error {
 }
 
 // decide returns why the run is over, or notEnded.
-func (s *supervisor) decide() ending {
+func (s *supervisor) decide() verdict.Ending {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mayCheckEarly = false
 	if s.phase == inFault {
-		return notEnded
+		return verdict.NotEnded
 	}
 	if s.phase == afterFault {
-		if end := s.decideByResult(); end != notEnded {
+		if end := s.decideByResult(); end != verdict.NotEnded {
 			return end
 		}
 	}
@@ -117,33 +96,33 @@ func (s *supervisor) decide() ending {
 	switch {
 	case s.isFinished():
 		if s.rest() >= s.finalRest() {
-			return endFinished
+			return verdict.EndFinished
 		}
-	case s.exitsInARow >= maxExits, s.exitsInARow >= maxFailedStart && !s.hasConnected:
-		return endExiting
+	case s.exitsInARow >= verdict.MaxExits, s.exitsInARow >= maxFailedStarts && !s.hasConnected:
+		return verdict.EndExiting
 	case s.rest() >= s.config.Patience, s.rest() >= idleTime && s.isGroupWrong():
-		return endIdle
+		return verdict.EndIdle
 	}
-	return notEnded
+	return verdict.NotEnded
 }
 
 // decideByResult ends a run after its fault if the output decides it, and sets mayCheckEarly. mu is held.
-func (s *supervisor) decideByResult() ending {
+func (s *supervisor) decideByResult() verdict.Ending {
 	settle := settleTime + s.baseline.writeDelay
 	isSettled := s.isReading && s.rest() >= settle && (s.isFinished() || s.rest() >= idleTime)
 	if s.config.HasCheck {
 		s.mayCheckEarly = isSettled && !s.hasCheckHung
-		return notEnded
+		return verdict.NotEnded
 	}
 
 	d := s.status.difference
 	switch {
-	case s.config.ExactlyOnce && len(d.repeated) > 0:
-		return endFinished
-	case s.config.ExactlyOnce && d.isEmpty() && isSettled, !s.config.ExactlyOnce && len(d.missing) == 0:
-		return endPassed
+	case s.config.ExactlyOnce && len(d.Repeated) > 0:
+		return verdict.EndFinished
+	case s.config.ExactlyOnce && d.IsEmpty() && isSettled, !s.config.ExactlyOnce && len(d.Missing) == 0:
+		return verdict.EndPassed
 	}
-	return notEnded
+	return verdict.NotEnded
 }
 
 // isFinished reports whether the service runs, and has committed all that it is going to. mu is held.
@@ -163,7 +142,7 @@ func (r *run) finalRest() time.Duration {
 
 // isGroupWrong reports whether the service commits for other groups, and has never used the one that the user has named. mu is held.
 func (r *run) isGroupWrong() bool {
-	return r.config.Group != "" && !slices.Contains(r.groups, r.config.Group) && len(r.highestOffsets) > 0
+	return r.config.Group != "" && !slices.Contains(r.groups, r.config.Group) && r.counter.HasCommitted()
 }
 
 // passesEarlyCheck calls the check while the service is at rest. A failure only means that the service may not be done yet, so the check
@@ -178,9 +157,9 @@ func (s *supervisor) passesEarlyCheck() bool {
 	}
 	s.checkedAfter, s.nextCheck = activities, 2*rest
 
-	hasEnded, verdict := s.check(output, earlyCheckTime)
+	hasEnded, failure := s.check(output, earlyCheckTime)
 	s.hasCheckHung = !hasEnded
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return hasEnded && verdict == nil && s.activities == activities
+	return hasEnded && failure == nil && s.activities == activities
 }

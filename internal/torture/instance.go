@@ -79,7 +79,7 @@ func (r *run) serve(in *Instance) (*wire.Server, error) {
 	}
 	options := r.config.Server
 	hidden.Of(&options).Interceptor = interceptor{in}
-	return wire.Serve(r.eng, ln, &options)
+	return wire.Serve(r.engine.Engine, ln, &options)
 }
 
 // live runs the service, and notes its exit.
@@ -106,7 +106,7 @@ const transitTime = 200 * time.Millisecond
 func (in *Instance) awaitUnacknowledged() {
 	r := in.run
 	r.mu.Lock()
-	mayHaveSent := len(r.habits.unacknowledged) > 0
+	mayHaveSent := len(r.counter.Unacknowledged) > 0
 	r.mu.Unlock()
 	if mayHaveSent {
 		in.waitUntil(transitTime, func() bool { return false })
@@ -138,12 +138,12 @@ func (in *Instance) clearAfterCrash() {
 	in.evict()
 	if isLast { // the response that had a member's id may never have been made
 		for _, group := range r.usedGroups() {
-			r.broker.Groups().Evict(group, nil)
+			r.engine.broker.Groups().Evict(group, nil)
 		}
 	}
 	for _, id := range in.ownTxnIDs() {
-		if d, err := r.broker.Transactions.Txn(id); err == nil && d.State == txn.Ongoing {
-			if _, err := r.broker.Transactions.InitTxn(context.Background(), txn.InitRequest{ID: id}); err != nil {
+		if d, err := r.engine.broker.Transactions.Txn(id); err == nil && d.State == txn.Ongoing {
+			if _, err := r.engine.broker.Transactions.InitTxn(context.Background(), txn.InitRequest{ID: id}); err != nil {
 				r.fail(fmt.Errorf("abort the transaction of a crashed instance: %w", err))
 			}
 		}
@@ -163,7 +163,7 @@ func (in *Instance) evict() {
 	in.members = map[member]bool{}
 	r.mu.Unlock()
 	for m := range members {
-		_ = r.broker.Groups().Leave(m.group, m.id, "") // it may have left by itself
+		_ = r.engine.broker.Groups().Leave(m.group, m.id, "") // it may have left by itself
 	}
 }
 

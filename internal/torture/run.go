@@ -5,40 +5,40 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
-	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/intercept"
-	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/internal/witness"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // run is one engine, and the instances of the service on it.
 type run struct {
-	*campaign
-	baseline *baseline // nil in a clean run
-	fault    *Fault    // the same
+	config   *Config
+	clock    *clock
+	ports    *ports
+	baseline *baseline   // nil in a clean run
+	fault    *plan.Fault // the same
 
 	ctx     context.Context // ends with the run, and its cause is any error of the run itself
 	fail    context.CancelCauseFunc
+	engine  *engine
 	service Service
 	began   time.Time
-
-	eng       *stream.Engine
-	broker    *broker.Broker
-	inputEnds map[stream.TopicPartition]int64
 
 	preparing chans.Mutex    // held by prepareGroups, before mu
 	clearing  sync.WaitGroup // counts the instances that are not cleared yet
 
 	mu sync.Mutex // guards all that follows, the instances and the events
 	observations
+	events  []*verdict.Event
+	counter *plan.Counter
 	status  status
 	phase   phase
 	victim  *Instance // of the fault
@@ -50,26 +50,25 @@ type run struct {
 	// isReading says that an instance has fetched since the last crash. Until then, a rest only means that the service is starting.
 	isReading bool
 
-	lastActive time.Duration // by the clock
-	activities int           // counts the calls of noteActivity
-	changes    int           // counts what may have changed the status
-
-	highestOffsets map[offsetKey]int64
-	sentInTxns     int64  // records and offsets
-	lastCommit     *event // the last OffsetCommit
+	lastActive time.Duration  // by the clock
+	activities int            // counts the calls of noteActivity
+	changes    int            // counts what may have changed the status
+	lastCommit *verdict.Event // the last OffsetCommit
 }
 
-// observations are what is kept of a run for its result.
+// observations are what a run notes for the campaign, beside its events and steps.
 type observations struct {
-	events    []*event
-	levels    map[Series]int64
-	marks     map[Series][]int64              // of each step that has raised a level
-	delivered map[stream.TopicPartition]int64 // the offset after the last record that a Fetch has got
-	group     string                          // that reads the input; "" while it is not known
-	groups    []string                        // all that the service has used
-	habits    habits
+	delivered    map[stream.TopicPartition]int64 // the offset after the last record that a Fetch has got
+	group        string                          // that reads the input; "" while it is not known
+	groups       []string                        // all that the service has used
+	hasConnected bool                            // some instance has sent a request
+	delays
+}
 
-	hasConnected bool // some instance has sent a request
+// delays are the longest rests that a service has ended by itself.
+type delays struct {
+	commitDelay time.Duration // with a commit
+	writeDelay  time.Duration // with a record of the output, or a call of Do
 }
 
 // phase says how far the fault of a run is.
@@ -83,45 +82,36 @@ const (
 
 // result is what a run has shown.
 type result struct {
+	verdict.Run
 	observations
-	status
-	ending   ending
-	checkErr error
-	hasFired bool
-	misfire  error
-	lastExit error
+	steps     plan.Steps
+	committed map[stream.TopicPartition]int64
+	hasFired  bool
+	misfire   error
+	lastExit  error
 
 	inputEnds map[stream.TopicPartition]int64
 	evidence  witness.Evidence
-	log       string
 	// isLeaking says that an instance has not returned although its context has ended.
 	isLeaking bool
 }
 
 // execute makes one run. Without a baseline and a fault, it is a clean run.
-func (c *campaign) execute(ctx context.Context, b *baseline, fault *Fault) (_ *result, err error) {
-	r := &run{campaign: c, baseline: b, fault: fault, preparing: make(chans.Mutex, 1), highestOffsets: map[offsetKey]int64{}}
-	r.observations = observations{
-		levels: map[Series]int64{}, marks: map[Series][]int64{}, delivered: map[stream.TopicPartition]int64{}, group: c.config.Group,
+func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) (_ *result, err error) {
+	r := &run{
+		config: &c.config, clock: &c.clock, ports: &c.ports, baseline: b, fault: fault, preparing: make(chans.Mutex, 1),
+		observations: observations{delivered: map[stream.TopicPartition]int64{}, group: c.config.Group}, counter: plan.NewCounter(),
 	}
 	if b != nil {
-		r.habits.unacknowledged = slices.Clone(b.unacknowledged)
+		r.counter.Unacknowledged = slices.Clone(b.Steps.Unacknowledged)
 	}
 	r.ctx, r.fail = context.WithCancelCause(ctx)
 	defer r.fail(nil)
 
-	// The engine would warn of the faults that the run itself causes.
-	options := stream.Options{AutoCreate: &stream.TopicConfig{Partitions: c.config.Partitions}, Logger: slog.New(slog.DiscardHandler)}
-	if r.eng, err = stream.OpenMemory(&options); err != nil {
-		return nil, fmt.Errorf("open an engine in memory: %w", err)
-	}
-	defer func() { err = errors.Join(err, r.eng.Close()) }()
-	r.broker = internals.Broker(r.eng)
-	r.broker.Injection.Witness = new(witness.Witness)
-	r.broker.Injection.VirtualTime.Store(c.config.IsVirtual)
-	if err := r.writeInput(); err != nil {
+	if r.engine, err = openEngine(r.ctx, r.config); err != nil {
 		return nil, err
 	}
+	defer func() { err = errors.Join(err, r.engine.Close()) }()
 
 	if r.service, err = c.config.NewService(); err != nil {
 		return nil, err
@@ -134,44 +124,6 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *Fault) (_ *r
 		return nil, err
 	}
 	return r.conclude(end, isLeaking)
-}
-
-// writeInput creates the topics, and writes the input.
-func (r *run) writeInput() error {
-	admin := r.eng.Admin()
-	for _, topic := range r.config.topics() {
-		if err := admin.CreateTopic(r.ctx, topic, stream.TopicConfig{Partitions: r.config.Partitions}); err != nil {
-			return fmt.Errorf("create the topic %q: %w", topic, err)
-		}
-	}
-	r.inputEnds = map[stream.TopicPartition]int64{}
-	for _, topic := range r.config.inputTopics() {
-		for partition := range int32(r.config.Partitions) {
-			r.inputEnds[stream.TopicPartition{Topic: topic, Partition: partition}] = 0
-		}
-	}
-
-	producer, err := r.eng.NewProducer(r.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
-	if err != nil {
-		return err
-	}
-	defer producer.Close(r.ctx) // nothing is left to flush
-	byKey := stream.KeyPartitioner()
-	for i, record := range r.config.Input {
-		switch {
-		case record.Partition >= 0:
-		case record.Key != nil:
-			record.Partition = byKey.Partition(&record, r.config.Partitions)
-		default:
-			record.Partition = int32(i % r.config.Partitions)
-		}
-		receipt, err := producer.ProduceSync(r.ctx, &record)
-		if err != nil {
-			return fmt.Errorf("write record %d of the input: %w", i+1, err)
-		}
-		r.inputEnds[stream.TopicPartition{Topic: record.Topic, Partition: record.Partition}] = receipt.Offset + 1
-	}
-	return nil
 }
 
 // living returns the instances that have not crashed. mu is held.
@@ -232,32 +184,37 @@ func (r *run) stop() (haveReturned bool) {
 }
 
 // conclude returns the result of a run whose instances have stopped.
-func (r *run) conclude(end ending, isLeaking bool) (*result, error) {
+func (r *run) conclude(end verdict.Ending, isLeaking bool) (*result, error) {
 	s, err := r.readStatus()
 	if err != nil {
 		return nil, err
 	}
 	var checkErr error
-	if r.config.HasCheck && end != endPassed {
+	if r.config.HasCheck && end != verdict.EndPassed {
 		var hasEnded bool
 		if hasEnded, checkErr = r.check(s.output, r.config.Patience); !hasEnded {
-			tooSlow := fmt.Errorf("%s has not ended in %v", r.config.Spell(SettingCheck), r.config.Patience)
+			tooSlow := fmt.Errorf("%s has not ended in %v", r.config.Spell(verdict.SettingCheck), r.config.Patience)
 			return nil, cmp.Or(context.Cause(r.ctx), tooSlow)
 		}
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.habits.committed = s.committed
-	return &result{
-		observations: r.observations, status: s, ending: end, checkErr: checkErr,
+	res := &result{
+		Run:          verdict.Run{Events: r.events, Output: s.output, HasCommitted: s.hasCommitted, Ending: end, CheckErr: checkErr},
+		observations: r.observations, steps: r.counter.Steps, committed: s.committed,
 		hasFired: r.phase != beforeFault && r.misfire == nil, misfire: r.misfire, lastExit: r.lastExit,
-		inputEnds: r.inputEnds, evidence: r.broker.Injection.Witness.Evidence(), log: r.service.Log(), isLeaking: isLeaking,
-	}, nil
+		inputEnds: r.engine.inputEnds, evidence: r.engine.broker.Injection.Witness.Evidence(), isLeaking: isLeaking,
+	}
+	res.Log = r.service.Log()
+	if r.fault != nil {
+		res.Fault = *r.fault
+	}
+	return res, nil
 }
 
 // check calls the service's check. hasEnded is false if that was ended after limit, or with the run.
-func (r *run) check(output multiset, limit time.Duration) (hasEnded bool, verdict error) {
+func (r *run) check(output verdict.Output, limit time.Duration) (hasEnded bool, failure error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	go func() {
@@ -265,13 +222,13 @@ func (r *run) check(output multiset, limit time.Duration) (hasEnded bool, verdic
 		for end := r.clock.now() + limit; r.clock.now() < end && chans.Sleep(ctx, tick); {
 		}
 	}()
-	verdict = r.service.Check(ctx, slices.Clone(output.records))
-	return ctx.Err() == nil, verdict
+	failure = r.service.Check(ctx, slices.Clone(output.Records))
+	return ctx.Err() == nil, failure
 }
 
 // describePosition returns where the group stands, as the end of a sentence.
 func (r *run) describePosition() string {
-	committed, err := r.readCommitted()
+	committed, err := r.engine.readCommitted(r.inputGroup())
 	if err != nil || len(committed) == 0 {
 		return ""
 	}
@@ -279,5 +236,5 @@ func (r *run) describePosition() string {
 	for tp := range maps.Keys(committed) {
 		positions = append(positions, intercept.Position{TopicPartition: tp, Offset: committed[tp]})
 	}
-	return " at " + describeOffsets(positions)
+	return " at " + verdict.DescribeOffsets(positions)
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/intercept"
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,13 +30,13 @@ func (in *Instance) Do(change func()) error {
 		return ErrCrashed
 	}
 	defer in.steps.Done()
-	e := &event{step: stepDo}
+	e := &verdict.Event{Step: plan.Do}
 	kind := in.run.noteArrival(in, e)
 	defer in.run.endStep(e)
 	if !in.strikeBefore(kind) {
 		return ErrCrashed
 	}
-	if kind == FinalRefusal {
+	if kind == plan.FinalRefusal {
 		in.strikeAfter(kind, e, intercept.Answer{Code: intercept.UnknownServerError})
 		return errDatabaseRefuses
 	}
@@ -42,7 +44,7 @@ func (in *Instance) Do(change func()) error {
 	switch {
 	case in.strikeAfter(kind, e, intercept.Answer{}):
 		return nil
-	case kind == LostResponse:
+	case kind == plan.LostResponse:
 		return errDatabaseIsLost
 	}
 	return ErrCrashed
@@ -82,7 +84,7 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 		return intercept.ErrDisconnect
 	}
 
-	e := &event{step: stepOf(x.Kind), request: x.Request}
+	e := &verdict.Event{Step: plan.StepOf(x.Kind), Request: x.Request}
 	kind := in.run.noteArrival(in, e)
 	defer in.run.endStep(e)
 	if !in.strikeBefore(kind) {
@@ -90,8 +92,8 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 	}
 	var answer intercept.Answer
 	var err error
-	if kind == RetriableRefusal || kind == FinalRefusal {
-		answer.Code = refusalCode(kind, e.step)
+	if kind == plan.RetriableRefusal || kind == plan.FinalRefusal {
+		answer.Code = plan.RefusalCode(kind, e.Step)
 		err = x.Refuse(answer.Code, "")
 	} else if answer, err = x.Serve(); err != nil {
 		answer.Code = intercept.UnknownServerError // the connection has closed, so the effect is not known
@@ -101,13 +103,6 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 	}
 	x.Send()
 	return nil
-}
-
-func stepOf(kind intercept.Kind) Step {
-	if step := Step(kind.String()); kindsAt[step] != nil {
-		return step
-	}
-	return ""
 }
 
 // answerCrashed answers a request of a crashed instance, which lives on if it is a function. Final errors make its client give up at
@@ -132,34 +127,34 @@ func answerCrashed(x *intercept.Exchange) error {
 }
 
 // strikeBefore does what a fault does before its step. kind is "" at all other steps. It reports whether the instance is still alive.
-func (in *Instance) strikeBefore(kind Kind) bool {
+func (in *Instance) strikeBefore(kind plan.Kind) bool {
 	r := in.run
-	if kind != "" && r.fault.Step != stepProduce { // a Produce would keep the later ones on its connection from arriving
+	if kind != "" && r.fault.Step != plan.Produce { // a Produce would keep the later ones on its connection from arriving
 		in.awaitUnacknowledged()
 	}
 	switch kind {
-	case CrashBefore:
+	case plan.CrashBefore:
 		in.crash()
-	case Stall:
+	case plan.Stall:
 		// Once all input is committed, a longer wait could not make matters worse.
 		in.waitUntil(r.stallTime(), func() bool { return r.status.hasCommitted })
 		in.crash()
-	case Eviction:
+	case plan.Eviction:
 		in.evict()
-	case Rebalance:
+	case plan.Rebalance:
 		in.rebalance()
-	case Zombie:
+	case plan.Zombie:
 		in.outliveTakeover()
 	}
 	return in.isAlive()
 }
 
 // strikeAfter does what a fault does after its step, and notes the outcome. It reports whether the service gets the response.
-func (in *Instance) strikeAfter(kind Kind, e *event, answer intercept.Answer) bool {
-	if kind == CrashAfter {
+func (in *Instance) strikeAfter(kind plan.Kind, e *verdict.Event, answer intercept.Answer) bool {
+	if kind == plan.CrashAfter {
 		in.crash()
 	}
-	isAnswered := in.isAlive() && kind != LostResponse
+	isAnswered := in.isAlive() && kind != plan.LostResponse
 	in.run.noteOutcome(in, e, answer, isAnswered)
 	return isAnswered
 }
@@ -181,14 +176,11 @@ func (in *Instance) rebalance() {
 	}
 }
 
-// remarkContinues is in the trace where the step of a zombie has its effect.
-const remarkContinues = "continues with the marked step"
-
 // outliveTakeover pauses the instance, as a long garbage collection would, until a second instance has done its work.
 func (in *Instance) outliveTakeover() {
 	r := in.run
 	in.setPaused(true, "pauses, and is removed from the group")
-	defer in.setPaused(false, remarkContinues)
+	defer in.setPaused(false, verdict.RemarkContinues)
 	in.evict()
 	if second := in.startSecond(); second != nil {
 		// The second instance can be blocked by the open transaction of the first.

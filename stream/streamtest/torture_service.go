@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/torture"
+	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/internal/torture/verdict"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/wire"
 )
@@ -122,7 +124,7 @@ func TortureService(t testing.TB, s Service, opts ...Option) {
 	config := s.config()
 	config.Server = *newConfig(opts).wireOptions()
 	if text := os.Getenv(serviceFaultVariable); text != "" {
-		fault, err := torture.ParseFault(text)
+		fault, err := plan.ParseFault(text)
 		if err != nil {
 			t.Fatalf("streamtest: %s: %v", serviceFaultVariable, err)
 		}
@@ -170,19 +172,19 @@ func (s Service) config() torture.Config {
 	return config
 }
 
-var fieldNames = map[torture.Setting]string{
-	torture.SettingInput: "Input", torture.SettingOutput: "Output", torture.SettingOtherTopics: "OtherTopics",
-	torture.SettingPartitions: "Partitions", torture.SettingExactlyOnce: "ExactlyOnce", torture.SettingIgnore: "Ignore",
-	torture.SettingCheck: "Check", torture.SettingWithout: "Without", torture.SettingMaxRuns: "MaxRuns",
-	torture.SettingQuiet: "Quiet", torture.SettingPatience: "Patience",
+var fieldNames = map[verdict.Setting]string{
+	verdict.SettingInput: "Input", verdict.SettingOutput: "Output", verdict.SettingOtherTopics: "OtherTopics",
+	verdict.SettingPartitions: "Partitions", verdict.SettingExactlyOnce: "ExactlyOnce", verdict.SettingIgnore: "Ignore",
+	verdict.SettingCheck: "Check", verdict.SettingWithout: "Without", verdict.SettingMaxRuns: "MaxRuns",
+	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience",
 }
 
 // spellField writes a setting as a field of Service. All that have a value in messages are lists.
-func spellField(s torture.Setting, values ...string) string {
+func spellField(s verdict.Setting, values ...string) string {
 	switch {
 	case len(values) == 0:
 		return "Service." + fieldNames[s]
-	case s == torture.SettingWithout:
+	case s == verdict.SettingWithout:
 		return "Without: []streamtest.Fault" + strings.TrimPrefix(fmt.Sprintf("%#v", values), "[]string")
 	}
 	return fmt.Sprintf("%s: %#v", fieldNames[s], values)
@@ -210,15 +212,15 @@ func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) (err error) 
 
 func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {
 	// The check has a goroutine of its own, since it may end that by t.Fatal.
-	verdict := make(chan error, 1)
+	failure := make(chan error, 1)
 	go func() {
 		err := fmt.Errorf("its goroutine has ended, as after t.Fatal; it should return an error instead")
-		defer func() { verdict <- err }()
+		defer func() { failure <- err }()
 		defer catchPanic(&err)
 		err = r.Service.Check(context.WithValue(ctx, serviceKey{}, serviceCall{run: r}), output)
 	}()
 	select {
-	case err := <-verdict:
+	case err := <-failure:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()

@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/torture"
+	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -86,7 +86,7 @@ func ignoresErrors(ctx context.Context, c *kgo.Client, records []*kgo.Record) er
 
 // only leaves out all other kinds of faults.
 func only(s streamtest.Service, kinds ...streamtest.Fault) streamtest.Service {
-	for _, kind := range torture.Kinds {
+	for _, kind := range plan.Kinds {
 		if !slices.Contains(kinds, streamtest.Fault(kind)) {
 			s.Without = append(s.Without, streamtest.Fault(kind))
 		}
@@ -759,8 +759,8 @@ func FuzzParseFault(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if fault, err := torture.ParseFault(text); err == nil {
-			kit.Eq(t, "fault", kit.Must(torture.ParseFault(fault.String()))(t), fault)
+		if fault, err := plan.ParseFault(text); err == nil {
+			kit.Eq(t, "fault", kit.Must(plan.ParseFault(fault.String()))(t), fault)
 		}
 	})
 }

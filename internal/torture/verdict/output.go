@@ -1,4 +1,4 @@
-package torture
+package verdict
 
 import (
 	"bytes"
@@ -13,14 +13,15 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The parts of a record that Config.Ignore can name. A field of a JSON value is fieldPrefix and its path.
+// The parts of a record that Rules.Ignore can name. A field of a JSON value is fieldPrefix and its path.
 const (
 	keyPart     = "key"
 	valuePart   = "value"
 	fieldPrefix = "value."
 )
 
-func isPart(part string) bool {
+// IsPart reports whether Rules.Ignore can have a text.
+func IsPart(part string) bool {
 	return part == keyPart || part == valuePart || (strings.HasPrefix(part, fieldPrefix) && part != fieldPrefix)
 }
 
@@ -90,15 +91,16 @@ func deleteField(value any, path string) {
 	}
 }
 
-// multiset is the committed output of a run.
-type multiset struct {
-	records []stream.Record // by topic, partition and offset
+// Output is the committed output of a run.
+type Output struct {
+	Records []stream.Record // by topic, partition and offset
 	ids     []identity      // of those records
 	counts  map[identity]int
 }
 
-func newMultiset(records []stream.Record, ignore []string) multiset {
-	m := multiset{records: records, counts: map[identity]int{}}
+// NewOutput returns the output that has these records, of which the parts in ignore are not compared.
+func NewOutput(records []stream.Record, ignore []string) Output {
+	m := Output{Records: records, counts: map[identity]int{}}
 	for _, r := range records {
 		id := identityOf(r, ignore)
 		m.ids = append(m.ids, id)
@@ -107,53 +109,54 @@ func newMultiset(records []stream.Record, ignore []string) multiset {
 	return m
 }
 
-// difference is how an output differs from the clean one. It has a record once for each copy that is missing or too many.
-type difference struct {
-	missing  []stream.Record
-	repeated []stream.Record // the clean output has them less often
-	foreign  []stream.Record // the clean output does not have them
+// Difference is how an output differs from the clean one. It has a record once for each copy that is missing or too many.
+type Difference struct {
+	Missing  []stream.Record
+	Repeated []stream.Record // the clean output has them less often
+	Foreign  []stream.Record // the clean output does not have them
 }
 
-func (d difference) isEmpty() bool { return len(d.missing)+len(d.repeated)+len(d.foreign) == 0 }
+// IsEmpty reports whether the outputs are equal.
+func (d Difference) IsEmpty() bool { return len(d.Missing)+len(d.Repeated)+len(d.Foreign) == 0 }
 
-// differenceFrom compares m with the clean output.
-func (m multiset) differenceFrom(clean multiset) (d difference) {
-	d.missing = clean.beyond(m)
-	for i, r := range m.records {
+// DifferenceFrom compares m with the clean output.
+func (m Output) DifferenceFrom(clean Output) (d Difference) {
+	d.Missing = clean.beyond(m)
+	for i, r := range m.Records {
 		if clean.counts[m.ids[i]] == 0 {
-			d.foreign = append(d.foreign, r)
+			d.Foreign = append(d.Foreign, r)
 		}
 	}
 	seen := map[identity]int{}
 	for i, id := range m.ids {
 		seen[id]++
 		if allowed := clean.counts[id]; allowed > 0 && seen[id] > allowed {
-			d.repeated = append(d.repeated, m.records[i])
+			d.Repeated = append(d.Repeated, m.Records[i])
 		}
 	}
 	return d
 }
 
 // beyond returns the records of m that other does not have as often.
-func (m multiset) beyond(other multiset) (records []stream.Record) {
+func (m Output) beyond(other Output) (records []stream.Record) {
 	seen := map[identity]int{}
 	for i, id := range m.ids {
 		seen[id]++
 		if seen[id] > other.counts[id] {
-			records = append(records, m.records[i])
+			records = append(records, m.Records[i])
 		}
 	}
 	return records
 }
 
 // partsToIgnore returns the least that has to be ignored for two outputs to be equal, or nil if that leaves nothing to compare.
-func partsToIgnore(a, b multiset, ignored []string) []string {
+func partsToIgnore(a, b Output, ignored []string) []string {
 	fields := varyingFields(a, b)
 	for _, parts := range [][]string{fields, {keyPart}, append(slices.Clone(fields), keyPart), {valuePart}} {
 		all := slices.Compact(slices.Sorted(slices.Values(slices.Concat(ignored, parts))))
-		x, y := newMultiset(a.records, all), newMultiset(b.records, all)
-		tellsApart := len(x.counts) > 1 || len(x.records) == 1
-		if len(parts) > 0 && tellsApart && x.differenceFrom(y).isEmpty() {
+		x, y := NewOutput(a.Records, all), NewOutput(b.Records, all)
+		tellsApart := len(x.counts) > 1 || len(x.Records) == 1
+		if len(parts) > 0 && tellsApart && x.DifferenceFrom(y).IsEmpty() {
 			return all
 		}
 	}
@@ -161,7 +164,7 @@ func partsToIgnore(a, b multiset, ignored []string) []string {
 }
 
 // varyingFields returns the fields of JSON values that do not take the same values in both outputs, sorted.
-func varyingFields(a, b multiset) (parts []string) {
+func varyingFields(a, b Output) (parts []string) {
 	x, y := fieldValues(a), fieldValues(b)
 	for _, path := range slices.Sorted(maps.Keys(x)) {
 		if !reflect.DeepEqual(x[path], y[path]) {
@@ -172,7 +175,7 @@ func varyingFields(a, b multiset) (parts []string) {
 }
 
 // fieldValues counts the values of each field in an output.
-func fieldValues(m multiset) map[string]map[string]int {
+func fieldValues(m Output) map[string]map[string]int {
 	counts := map[string]map[string]int{}
 	var add func(path string, value any)
 	add = func(path string, value any) {
@@ -192,7 +195,7 @@ func fieldValues(m multiset) map[string]map[string]int {
 			counts[path][fmt.Sprint(value)]++
 		}
 	}
-	for _, r := range m.records {
+	for _, r := range m.Records {
 		add(valuePart, parseObject(r.Value))
 	}
 	return counts

@@ -1,4 +1,4 @@
-package torture
+package plan
 
 import (
 	"fmt"
@@ -44,11 +44,11 @@ var kindPhrases = map[Kind]string{
 	Zombie:           "a pause in which a second instance takes over, before",
 }
 
-// movesPartitions reports whether the kind takes partitions from a member of a group.
-func (k Kind) movesPartitions() bool { return k == Eviction || k == Rebalance || k == Zombie }
+// MovesPartitions reports whether the kind takes partitions from a member of a group.
+func (k Kind) MovesPartitions() bool { return k == Eviction || k == Rebalance || k == Zombie }
 
-// checkWithout returns an error unless text can be an entry of Config.Without.
-func checkWithout(text string) error {
+// CheckWithout returns an error unless text can be an entry of torture.Config.Without.
+func CheckWithout(text string) error {
 	if kind, _, _ := strings.Cut(text, ":"); !slices.Contains(Kinds, Kind(kind)) {
 		return fmt.Errorf("there is no fault named %q; the faults are %v", kind, Kinds)
 	}
@@ -58,33 +58,42 @@ func checkWithout(text string) error {
 // Step is a kind of step at which a fault can come: the name of a request, or that of the call that changes the service's state.
 type Step string
 
+// These are the kinds of steps.
 const (
-	stepProduce   Step = "Produce"
-	stepCommit    Step = "OffsetCommit"
-	stepTxnCommit Step = "TxnOffsetCommit"
-	stepEndTxn    Step = "EndTxn"
-	stepDo        Step = "Do"
+	Produce   Step = "Produce"
+	Commit    Step = "OffsetCommit"
+	TxnCommit Step = "TxnOffsetCommit"
+	EndTxn    Step = "EndTxn"
+	Do        Step = "Do"
 )
+
+// StepOf returns the step that a request of a kind is, or "" if no fault comes there.
+func StepOf(kind intercept.Kind) Step {
+	if step := Step(kind.String()); kindsAt[step] != nil {
+		return step
+	}
+	return ""
+}
 
 // kindsAt has the faults that can tell a wrong service from a correct one, at each kind of step.
 var kindsAt = map[Step][]Kind{
-	stepProduce:   Kinds,
-	stepCommit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
-	stepTxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
-	stepEndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
-	stepDo:        {CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, Eviction, Rebalance, Zombie},
+	Produce:   Kinds,
+	Commit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	TxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	EndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
+	Do:        {CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, Eviction, Rebalance, Zombie},
 }
 
-// refusalCode returns the error with which a refusal of this kind answers a request.
-func refusalCode(kind Kind, step Step) intercept.Code {
+// RefusalCode returns the error with which a refusal of this kind answers a request.
+func RefusalCode(kind Kind, step Step) intercept.Code {
 	switch {
-	case kind == RetriableRefusal && step == stepProduce:
+	case kind == RetriableRefusal && step == Produce:
 		return intercept.NotEnoughReplicas
 	case kind == RetriableRefusal:
 		return intercept.CoordinatorLoadInProgress
-	case step == stepProduce:
+	case step == Produce:
 		return intercept.TopicAuthorizationFailed
-	case step == stepEndTxn:
+	case step == EndTxn:
 		return intercept.TransactionalIDAuthorizationFailed
 	}
 	return intercept.GroupAuthorizationFailed
@@ -125,27 +134,27 @@ func ParseFault(text string) (Fault, error) {
 	return Fault{Kind(kind), Series{Step(step), rest[:end]}, mark}, nil
 }
 
-// inSeries returns the entry of Config.Without that leaves out the fault's kind only in its series.
-func (f Fault) inSeries() string { return string(f.Kind) + ":" + f.Name }
+// InSeries returns the entry of torture.Config.Without that leaves out the fault's kind only in its series.
+func (f Fault) InSeries() string { return string(f.Kind) + ":" + f.Name }
 
-// isAmong reports whether an entry of Config.Without leaves the fault out.
+// isAmong reports whether an entry of torture.Config.Without leaves the fault out.
 func (f Fault) isAmong(without []string) bool {
-	return slices.Contains(without, string(f.Kind)) || slices.Contains(without, f.inSeries())
+	return slices.Contains(without, string(f.Kind)) || slices.Contains(without, f.InSeries())
 }
 
 // Describe returns the fault in words.
 func (f Fault) Describe() string {
-	return kindPhrases[f.Kind] + " " + f.Series.describe(strconv.FormatInt(f.Mark, 10))
+	return kindPhrases[f.Kind] + " " + f.Series.Describe(strconv.FormatInt(f.Mark, 10))
 }
 
-// describe names the steps of the series at some marks.
-func (s Series) describe(marks string) string {
+// Describe names the steps of the series at some marks.
+func (s Series) Describe(marks string) string {
 	switch s.Step {
-	case stepProduce:
+	case Produce:
 		return fmt.Sprintf("the Produce request with record %s for %q", marks, s.Name)
-	case stepCommit, stepTxnCommit:
+	case Commit, TxnCommit:
 		return fmt.Sprintf("the %s request of %q that covers input record %s", s.Step, s.Name, marks)
-	case stepEndTxn:
+	case EndTxn:
 		return fmt.Sprintf("the EndTxn request that covers record or offset %s of all transactions", marks)
 	}
 	return fmt.Sprintf("call %s of State.Do", marks)

@@ -1,0 +1,137 @@
+package torture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/witness"
+	"github.com/runnelmq/runnel/stream"
+)
+
+// engine is the broker of one run.
+type engine struct {
+	*stream.Engine
+	broker    *broker.Broker
+	config    *Config
+	inputEnds map[stream.TopicPartition]int64
+}
+
+// openEngine returns a new engine that holds the input.
+func openEngine(ctx context.Context, config *Config) (*engine, error) {
+	// The engine would warn of the faults that the run itself causes.
+	options := stream.Options{AutoCreate: &stream.TopicConfig{Partitions: config.Partitions}, Logger: slog.New(slog.DiscardHandler)}
+	opened, err := stream.OpenMemory(&options)
+	if err != nil {
+		return nil, fmt.Errorf("open an engine in memory: %w", err)
+	}
+	e := &engine{Engine: opened, broker: internals.Broker(opened), config: config}
+	e.broker.Injection.Witness = new(witness.Witness)
+	e.broker.Injection.VirtualTime.Store(config.IsVirtual)
+	if err := e.writeInput(ctx); err != nil {
+		return nil, errors.Join(err, e.Close())
+	}
+	return e, nil
+}
+
+// writeInput creates the topics, and writes the input.
+func (e *engine) writeInput(ctx context.Context) error {
+	admin := e.Admin()
+	for _, topic := range e.config.topics() {
+		if err := admin.CreateTopic(ctx, topic, stream.TopicConfig{Partitions: e.config.Partitions}); err != nil {
+			return fmt.Errorf("create the topic %q: %w", topic, err)
+		}
+	}
+	e.inputEnds = map[stream.TopicPartition]int64{}
+	for _, topic := range e.config.inputTopics() {
+		for partition := range int32(e.config.Partitions) {
+			e.inputEnds[stream.TopicPartition{Topic: topic, Partition: partition}] = 0
+		}
+	}
+
+	producer, err := e.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
+	if err != nil {
+		return err
+	}
+	defer producer.Close(ctx) // nothing is left to flush
+	byKey := stream.KeyPartitioner()
+	for i, record := range e.config.Input {
+		switch {
+		case record.Partition >= 0:
+		case record.Key != nil:
+			record.Partition = byKey.Partition(&record, e.config.Partitions)
+		default:
+			record.Partition = int32(i % e.config.Partitions)
+		}
+		receipt, err := producer.ProduceSync(ctx, &record)
+		if err != nil {
+			return fmt.Errorf("write record %d of the input: %w", i+1, err)
+		}
+		e.inputEnds[stream.TopicPartition{Topic: record.Topic, Partition: record.Partition}] = receipt.Offset + 1
+	}
+	return nil
+}
+
+// readCommitted returns the offsets of a group in the input, or none for the group "".
+func (e *engine) readCommitted(group string) (map[stream.TopicPartition]int64, error) {
+	committed := map[stream.TopicPartition]int64{}
+	if group == "" {
+		return committed, nil
+	}
+	for tp := range e.inputEnds {
+		p, err := e.broker.Catalog.Partition(tp)
+		if err != nil {
+			return nil, err
+		}
+		o, ok, err := e.broker.Offsets.CommittedOffset(group, p)
+		if err != nil {
+			return nil, err
+		}
+		if ok {
+			committed[tp] = o.Offset
+		}
+	}
+	return committed, nil
+}
+
+// readOutput returns the committed records of the output topics, by topic, partition and offset.
+func (e *engine) readOutput(ctx context.Context) (records []stream.Record, err error) {
+	if len(e.config.Outputs) == 0 {
+		return nil, nil
+	}
+	// The offsets of a transaction show before its records do.
+	if err := e.broker.Injection.AwaitCommits(ctx); err != nil {
+		return nil, err
+	}
+	topics, err := e.Admin().Topics(ctx, e.config.Outputs...)
+	if err != nil {
+		return nil, err
+	}
+	reader, err := e.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest, Isolation: stream.ReadCommitted, MaxWait: -1})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, reader.Close(context.WithoutCancel(ctx))) }()
+
+	for _, topic := range topics {
+		for partition := range int32(topic.Partitions) {
+			tp := stream.TopicPartition{Topic: topic.Name, Partition: partition}
+			if err := reader.Assign(tp); err != nil {
+				return nil, err
+			}
+			lags, err := reader.Lag(ctx)
+			for left := lags[tp].Records; left > 0 && err == nil; {
+				var polled []stream.Record
+				polled, err = reader.Poll(ctx, int(left))
+				records, left = append(records, polled...), left-int64(len(polled))
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return records, nil
+}

@@ -1,0 +1,19 @@
+package verdict
+
+// Setting names a field of torture.Config that a message can advise on.
+type Setting int
+
+// These are the settings in messages.
+const (
+	SettingInput Setting = iota
+	SettingOutput
+	SettingOtherTopics
+	SettingPartitions
+	SettingExactlyOnce
+	SettingIgnore
+	SettingCheck
+	SettingWithout
+	SettingMaxRuns
+	SettingQuiet
+	SettingPatience
+)

@@ -1,0 +1,130 @@
+// Package verdict judges the runs of a service, and guesses the cause of a finding. It is pure: it gets the record of a run that is over.
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/torture/plan"
+)
+
+// Rules say what counts as right. torture.Config explains the fields.
+type Rules struct {
+	ExactlyOnce bool
+	Ignore      []string
+	HasCheck    bool
+
+	// These are only for the advice in messages.
+	Patience time.Duration
+	Spell    func(s Setting, values ...string) string
+}
+
+// Clean is what the runs without a fault have shown.
+type Clean struct {
+	Output Output
+	Steps  plan.Steps
+	// Commits says that the group commits some of its input.
+	Commits bool
+}
+
+// Run is the record of a run whose fault has fired.
+type Run struct {
+	Fault  plan.Fault
+	Events []*Event // one of them has IsFault
+	Output Output
+	// HasCommitted says that the group has committed as much of its input as in the clean runs.
+	HasCommitted bool
+	Ending       Ending
+	CheckErr     error
+	Log          string // the last lines that the service has printed
+}
+
+// Ending says why a run has ended.
+type Ending int8
+
+// These are the endings.
+const (
+	NotEnded Ending = iota
+	// EndPassed means that the fault has fired, and the output or the check has been found right while the service ran.
+	EndPassed
+	// EndFinished means that the service has committed its input and has come to rest, or has written too much already.
+	EndFinished
+	// EndIdle means that the service has rested for long, although it has not committed its input.
+	EndIdle
+	// EndExiting means that the service has exited again and again without committing anything new.
+	EndExiting
+	// EndRestless means that the service has not come to rest.
+	EndRestless
+)
+
+const (
+	// MaxExits is the number of exits in a row that lead to EndExiting.
+	MaxExits = 10
+	// RunLimit times Rules.Patience is the time that leads to EndRestless.
+	RunLimit = 10
+)
+
+// IsRight reports whether a run has the right output, or has passed the check.
+func IsRight(rules *Rules, clean *Clean, run *Run) bool {
+	if rules.HasCheck {
+		return run.CheckErr == nil
+	}
+	d := run.Output.DifferenceFrom(clean.Output)
+	return d.IsEmpty() || (!rules.ExactlyOnce && len(d.Missing) == 0)
+}
+
+// Judge returns nil if a run is right.
+func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
+	if IsRight(rules, clean, run) {
+		return nil
+	}
+	q := &inquiry{Run: run, rules: rules, clean: clean}
+	q.struck = run.Events[slices.IndexFunc(run.Events, func(e *Event) bool { return e.IsFault })]
+	f := &Finding{Fault: run.Fault, Log: run.Log}
+	d := run.Output.DifferenceFrom(clean.Output)
+	isStuck := run.Ending != EndFinished && (!run.HasCommitted || run.Ending == EndRestless) && (clean.Commits || run.Ending != EndIdle)
+	switch {
+	case rules.HasCheck && isStuck:
+		f.Problem, f.Cause = Stuck, q.whyStuck()
+		f.CheckError = run.CheckErr.Error()
+	case rules.HasCheck:
+		f.Problem, f.Cause = FailsCheck, q.whyCheckFails()
+		f.CheckError = run.CheckErr.Error()
+	case rules.ExactlyOnce && len(d.Repeated) > 0:
+		f.Problem, f.Records = Repeats, d.Repeated
+		f.Cause = q.whyRepeated(d.Repeated[0])
+	case len(d.Missing) == 0:
+		f.Problem, f.Records = Adds, d.Foreign
+		f.Cause = "The service has handled some input twice, or with another state, and so has computed a result that no clean run has. " +
+			"Its state, its output and its offsets have to commit together."
+	case isStuck:
+		f.Problem, f.Records = Stuck, d.Missing
+		f.Cause = q.whyStuck()
+	default:
+		f.Problem, f.Records = Loses, q.struckFirst(d.Missing)
+		f.Cause = q.whyLost(f.Records[0], d.Foreign)
+	}
+	q.named = append(q.named, q.find(func(e *Event) bool { return e.Remark == RemarkContinues })...)
+	f.Requests = excerpt(run.Events, q.named)
+	return f
+}
+
+// CompareClean returns an error with advice if two runs without a fault have different outputs.
+func CompareClean(rules *Rules, first, second Output) error {
+	if rules.HasCheck || second.DifferenceFrom(first).IsEmpty() {
+		return nil
+	}
+	text := "two runs without a fault have different outputs, so a missing record would prove nothing."
+	if only := first.beyond(second); len(only) > 0 {
+		text += "\nOnly one has " + quoteFirst(only) + "."
+	}
+	if only := second.beyond(first); len(only) > 0 {
+		text += "\nOnly the other has " + quoteFirst(only) + "."
+	}
+	if parts := partsToIgnore(first, second, rules.Ignore); parts != nil {
+		return fmt.Errorf("%s\nThey are equal with %s", text, rules.Spell(SettingIgnore, parts...))
+	}
+	return fmt.Errorf("%s\nJudge the runs with %s instead, for example by an id in each record. If records are late, raise %s",
+		text, rules.Spell(SettingCheck), rules.Spell(SettingQuiet))
+}
