@@ -52,6 +52,19 @@ state of the service there. $RUNNEL_TORTURE_SLOT is 2 in a second instance, and 
 its standard input the committed records of --output, as 'runnel consume --json' prints them. It may be called
 several times in a run, while the service is at rest. Only its last failure counts.
 
+--dependency db=127.0.0.1:5432 puts a proxy on loopback in front of a database or an HTTP service. The service finds
+it in {db}, in {db.host} and {db.port}, or in $RUNNEL_DEPENDENCY_DB. For --before and --check, those are the real
+address. The proxy knows no protocol, and connects only to that address. TLS passes through. An exchange begins
+when the service sends on a new connection, or after an answer. Faults, at each exchange from the first input on:
+  cut-request, cut-answer     the connection is cut before the dependency gets the request, or when it answers
+  hold                        the request waits as in a stall, and the service is killed; the request never arrives
+  outage                      all connections are cut, and new ones are reset for as long as a stall takes
+
+The number of exchanges varies with pools and pings. So a fault that is not reached is only listed, and
+--only cut-answer:db:3 also tries the two exchanges on either side. Exchanges put off the end of a run by at most
+--patience. --before is a shell command that removes what the last run has left. Raise --parallel only if each run
+has data of its own, such as a schema that is named after its scratch directory.
+
 Input files have the formats of 'runnel produce --help', and take the same flags. Only --format json reads JSON.
 A file may have up to 64 MiB of records.
 
@@ -63,7 +76,8 @@ type tortureFlags struct {
 	inputs                        []string // each is topic=file
 	format                        inputFormat
 	secondInstance, isVerbose     bool
-	check                         string
+	check, before                 string
+	dependencies                  []string // each is name=host:port
 	partitions, maxRuns, parallel *int32
 }
 
@@ -75,7 +89,9 @@ func tortureCommand(a *app) *cobra.Command {
 		Use: "torture --input TOPIC=FILE [flags] -- COMMAND…", DisableFlagsInUseLine: true, Short: short, Long: tortureHelp,
 		Example: `  runnel torture --input orders=orders.txt --group billing --output invoices -- python3 billing.py
   runnel torture --input orders=orders.txt --output invoices --exactly-once --parallel 4 -- ./billing --brokers {broker}
-  runnel torture --input orders=orders.csv --format csv --check ./check.sh -- node ledger.js {dir}/ledger.db`,
+  runnel torture --input orders=orders.csv --format csv --check ./check.sh -- node ledger.js {dir}/ledger.db
+  runnel torture --input orders=orders.txt --dependency db=127.0.0.1:5432 --before ./truncate --check ./count-rows \
+    -- ./billing --database {db}`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) == 0 || c.ArgsLenAtDash() != 0 {
 				return usageError(c, "give the command of the service after --")
@@ -99,6 +115,8 @@ func tortureCommand(a *app) *cobra.Command {
 	flags.BoolVar(&config.ExactlyOnce, "exactly-once", false, "also forbid repeated records")
 	namesFlag(c, &config.Ignore, "ignore", "the `parts` of records that vary: key, value, or a JSON field like value.created_at")
 	nameFlag(c, &f.check, "check", "judge each run by this shell `command`, in place of the comparison")
+	flags.StringArrayVar(&f.dependencies, "dependency", nil, "try faults at a database or another server, as `name=host:port`; can be repeated")
+	nameFlag(c, &f.before, "before", "prepare each run with this shell `command`")
 	namesFlag(c, &config.Without, "without", "leave out these kinds of `faults`; final-refusal:invoices does so only for that topic")
 	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")
 	flags.Func("only", "try only this `fault`, as a report prints it", func(s string) error {
@@ -124,18 +142,22 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	if config.Input, err = a.readTortureInput(f); err != nil {
 		return err
 	}
+	if config.Dependencies, err = parseDependencies(f.dependencies); err != nil {
+		return err
+	}
 	config.Partitions = int(*f.partitions)
 	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
 	if !f.secondInstance {
 		config.Without = append(config.Without, plan.SecondInstanceKinds...)
 	}
-	config.HasCheck = f.check != ""
+	config.HasCheck, config.HasBefore = f.check != "", f.before != ""
 	config.Spell, config.Progress = spellFlag, a.tortureProgress()
 	config.Server.ClampReplication = true
 	inside := hidden.Of(&config.Server)
 	inside.AcceptsAnyLogin, inside.SCRAMRefusal = true, errors.New("with SCRAM the broker has to know the password; use PLAIN or no login")
 
 	program := &serviceProgram{out: a.out, command: command, check: f.check, isVerbose: f.isVerbose}
+	program.before, program.dependencies = f.before, config.Dependencies
 	config.NewService = program.newRun
 	// No signal may end this process before it has ended the service, which is out of the terminal's reach. That takes only a moment.
 	ctx, stop := signal.NotifyContext(a.ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -147,7 +169,7 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	if err != nil {
 		return err
 	}
-	if report.Finding == nil && config.HasCheck && program.passesUntouched(ctx) {
+	if report.Finding == nil && config.HasCheck && len(config.Dependencies) == 0 && program.passesUntouched(ctx) {
 		report.Notes = append(report.Notes, "The check also passes in an empty scratch directory, so it cannot show a lost record. "+
 			"If the service keeps its state elsewhere, the first run has satisfied the check for all others.")
 	}
@@ -204,11 +226,15 @@ var settingFlags = map[verdict.Setting]string{
 	verdict.SettingPartitions: "--partitions", verdict.SettingExactlyOnce: "--exactly-once", verdict.SettingIgnore: "--ignore",
 	verdict.SettingCheck: "--check", verdict.SettingWithout: "--without", verdict.SettingMaxRuns: "--max-runs",
 	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience",
+	verdict.SettingParallel: "--parallel", verdict.SettingBefore: "--before", verdict.SettingDependency: "--dependency",
 }
 
 func spellFlag(s verdict.Setting, values ...string) string {
 	if len(values) == 0 {
 		return settingFlags[s]
+	}
+	if s == verdict.SettingDependencyAddr {
+		return fmt.Sprintf("{%s} or $%s", values[0], dependencyVariable(values[0]))
 	}
 	return settingFlags[s] + " " + torture.ShellWord(strings.Join(values, ","))
 }
@@ -236,12 +262,13 @@ func (a *app) tortureProgress() func(tried, planned int) {
 
 // tortureResult is the report with --json.
 type tortureResult struct {
-	Passed  bool            `json:"passed"`
-	Runs    int             `json:"runs_passed"`
-	Planned int             `json:"faults_planned"`
-	Finding *tortureFinding `json:"finding"`
-	Untried []untriedSteps  `json:"untried,omitempty"`
-	Notes   []string        `json:"notes,omitempty"`
+	Passed    bool            `json:"passed"`
+	Runs      int             `json:"runs_passed"`
+	Planned   int             `json:"faults_planned"`
+	Finding   *tortureFinding `json:"finding"`
+	Untried   []untriedSteps  `json:"untried,omitempty"`
+	Unreached []string        `json:"unreached,omitempty"`
+	Notes     []string        `json:"notes,omitempty"`
 }
 
 type tortureFinding struct {
@@ -266,6 +293,9 @@ func (a *app) printTortureReport(report *torture.Report) error {
 	result := tortureResult{Passed: report.Finding == nil, Runs: report.Passed, Planned: report.Planned, Notes: report.Notes}
 	for _, u := range report.Untried {
 		result.Untried = append(result.Untried, untriedSteps{u.Step, u.Name, u.Marks})
+	}
+	for _, fault := range report.Unreached {
+		result.Unreached = append(result.Unreached, fault.String())
 	}
 	var replay string
 	var failure error

@@ -29,10 +29,11 @@ const (
 
 // serviceProgram is the service that torture tests.
 type serviceProgram struct {
-	out       *output
-	command   []string
-	check     string // for the shell; "": none
-	isVerbose bool
+	out           *output
+	command       []string
+	check, before string // for the shell; "": none
+	dependencies  map[string]string
+	isVerbose     bool
 
 	escapeNote sync.Once
 }
@@ -66,11 +67,11 @@ func (p *serviceProgram) passesUntouched(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, untouchedCheckTime)
 	defer cancel()
-	return errors.Join(run.Check(ctx, nil), run.Close()) == nil
+	return errors.Join(run.Before(ctx), run.Check(ctx, nil), run.Close()) == nil
 }
 
 func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) error {
-	placeholders := strings.NewReplacer("{broker}", in.Addr, "{dir}", r.dir)
+	placeholders := strings.NewReplacer(append(dependencyPlaceholders(in.Dependencies), "{broker}", in.Addr, "{dir}", r.dir)...)
 	cmd := exec.Command(r.command[0])
 	for _, arg := range r.command[1:] {
 		cmd.Args = append(cmd.Args, placeholders.Replace(arg))
@@ -80,6 +81,7 @@ func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) error {
 		slot = "2"
 	}
 	cmd.Env = append(os.Environ(), brokerVariable+"="+in.Addr, scratchVariable+"="+r.dir, slotVariable+"="+slot)
+	cmd.Env = append(cmd.Env, dependencyEnvironment(in.Dependencies)...)
 	log := io.Writer(&r.log)
 	if r.isVerbose {
 		log = io.MultiWriter(log, noteWriter{r.out})
@@ -96,9 +98,22 @@ func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {
 		}
 		records.WriteString(line)
 	}
-	cmd := shellCommand(r.check, r.dir)
+	return r.runLine(ctx, r.check, records.String())
+}
+
+func (r *serviceRun) Before(ctx context.Context) error {
+	if r.before == "" {
+		return nil
+	}
+	return r.runLine(ctx, r.before, "")
+}
+
+// runLine runs a line for the shell, which reaches the dependencies without a proxy. Its error has what the line has printed.
+func (r *serviceRun) runLine(ctx context.Context, line, stdin string) error {
+	cmd := shellCommand(strings.NewReplacer(dependencyPlaceholders(r.dependencies)...).Replace(line), r.dir)
 	cmd.Env = append(os.Environ(), scratchVariable+"="+r.dir)
-	cmd.Stdin = strings.NewReader(records.String())
+	cmd.Env = append(cmd.Env, dependencyEnvironment(r.dependencies)...)
+	cmd.Stdin = strings.NewReader(stdin)
 	var log tail
 	err := r.runTree(ctx, cmd, &log)
 	if text := log.String(); err != nil && text != "" {

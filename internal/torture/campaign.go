@@ -43,7 +43,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	}
 	faults := b.Steps.Faults(config.Without)
 	if config.Only != nil {
-		faults = []plan.Fault{*config.Only}
+		faults = config.Only.Replays()
 	}
 	if len(faults) == 0 {
 		return nil, errors.New("there is no fault to try: all kinds are left out, or the service neither produces nor commits")
@@ -85,8 +85,9 @@ var errFound = errors.New("another run has found a mistake")
 
 // tryAll tries the first Config.MaxRuns faults, and fills in the report.
 func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []plan.Fault, report *Report) error {
-	var mu sync.Mutex // guards the report, passed and misfires
+	var mu sync.Mutex // guards the report, passed, unreached and misfires
 	passed := map[plan.Fault]bool{}
+	var unreached []plan.Fault
 	var misfires []error
 	runs := min(len(faults), c.config.MaxRuns)
 	c.showProgress(0, runs)
@@ -105,28 +106,39 @@ func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []plan.Fault,
 			return errFound
 		case a.misfire != nil:
 			misfires = append(misfires, a.misfire)
+		case a.isUnreached:
+			unreached = append(unreached, a.fault)
 		default:
 			passed[a.fault] = true
 			report.Passed++
 		}
-		c.showProgress(report.Passed+len(misfires), runs)
+		c.showProgress(report.Passed+len(unreached)+len(misfires), runs)
 		return nil
 	})
 	if report.Finding != nil {
+		if advice := c.config.sharingAdvice(); advice != "" {
+			report.notef("%s", advice)
+		}
 		return nil
 	}
-	report.Untried = untried(slices.DeleteFunc(faults, func(f plan.Fault) bool { return passed[f] }))
+	report.Unreached = slices.DeleteFunc(slices.Clone(faults), func(f plan.Fault) bool { return !slices.Contains(unreached, f) })
+	report.Untried = untried(slices.DeleteFunc(faults, func(f plan.Fault) bool { return passed[f] || slices.Contains(unreached, f) }))
 	if err == nil && len(misfires) > 0 {
 		err = fmt.Errorf("%d of %d faults have never fired, so the service has not passed. The first: %w", len(misfires), runs, misfires[0])
+	}
+	if err == nil && report.Passed == 0 {
+		err = fmt.Errorf("no fault has fired, so the service has not passed. It has not reached %v", untried(unreached)[0])
 	}
 	return err
 }
 
-// attempt is the outcome of a fault. It has passed if both finding and misfire are nil.
+// attempt is the outcome of a fault. It has passed if only fault is set.
 type attempt struct {
 	fault   plan.Fault // as it has fired
 	finding *verdict.Finding
 	misfire error // why it has never fired
+	// isUnreached says that a right run has lacked the exchange of the fault. That is no misfire, since pools and pings vary.
+	isUnreached bool
 }
 
 // maxTries is how many runs a fault gets to fire.
@@ -147,6 +159,9 @@ func (c *campaign) try(ctx context.Context, b *baseline, fault plan.Fault) (a at
 			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s",
 				fault.Describe(), res.misfire, c.config.Spell(verdict.SettingWithout, plan.SecondInstanceKinds...))
 			return attempt{misfire: res.withExit(err)}, nil
+		}
+		if fault.IsAtDependency() && verdict.IsRight(&c.rules, &b.Clean, &res.Run) {
+			return attempt{fault: fault, isUnreached: true}, nil
 		}
 		a.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))
 		// The number of some steps varies, such as those that flush a buffer. The last of them then stands in.

@@ -49,6 +49,9 @@ func (c *campaign) runClean(ctx context.Context, report *Report) (*baseline, err
 		return nil, err
 	}
 
+	if err := c.vetDependencies(ctx, first, report); err != nil {
+		return nil, err
+	}
 	c.noteBlindSpots(first, report)
 	if left := shortfall(first.committed, first.inputEnds); left > 0 && first.group != "" {
 		report.notef("Without a fault, the group %q leaves %d of %d input records uncommitted, so it reads them again after each restart. "+
@@ -132,6 +135,9 @@ func (c *campaign) problemOfClean(res *result) string {
 // withClues adds to an error what the broker has seen of topics, and the service's output.
 func (res *result) withClues(err error, config Config) error {
 	var clues strings.Builder
+	if advice := config.sharingAdvice(); advice != "" && res.CheckErr != nil {
+		clues.WriteString("\n" + advice)
+	}
 	if res.evidence.Closed != nil {
 		reason := strings.ReplaceAll(res.evidence.Closed.Error(), "wire.Options.TLS is not set", "this broker has none")
 		fmt.Fprintf(&clues, "\nA connection has failed: %s.", reason)

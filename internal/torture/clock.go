@@ -24,6 +24,17 @@ type clock struct{ elapsed atomic.Int64 }
 
 func (c *clock) now() time.Duration { return time.Duration(c.elapsed.Load()) }
 
+// withLimit returns a context that also ends after a time by the clock.
+func (c *clock) withLimit(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for end := c.now() + limit; c.now() < end && chans.Sleep(ctx, tick); {
+		}
+	}()
+	return ctx, cancel
+}
+
 // maxSlowdown bounds the effect of other programs, since a test on a crowded machine has to end too.
 const maxSlowdown = 4
 

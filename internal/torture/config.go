@@ -39,6 +39,10 @@ type Config struct {
 	// HasCheck says that Service.Check replaces the comparison of outputs.
 	HasCheck bool
 
+	// Dependencies has the TCP address for each name. HasBefore says that Service.Before does something.
+	Dependencies map[string]string
+	HasBefore    bool
+
 	// Without has the names of kinds that are left out. A name can be followed by a colon, and the one topic or group that it is for.
 	Without []string
 	// Only, if set, is the one fault that is tried.
@@ -62,6 +66,8 @@ type Config struct {
 
 // Service is the service under test, with the state that it has in one run.
 type Service interface {
+	// Before prepares the run. It is called once, before the other methods.
+	Before(ctx context.Context) error
 	// Run runs one instance until ctx ends, which is its crash or the end of the run. It may return earlier. With a second instance, it
 	// is called concurrently.
 	Run(ctx context.Context, in *Instance) error
@@ -85,7 +91,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Without = slices.Concat(c.Without, plan.SecondInstanceKinds)
 	}
 
-	var errs []error
+	errs := []error{c.checkDependencies()}
 	refuse := func(isWrong bool, format string, args ...any) {
 		if isWrong {
 			errs = append(errs, fmt.Errorf(format, args...))

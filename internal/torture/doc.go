@@ -5,7 +5,8 @@
 // They show the service's output and its requests. Each later run has one fault at one of those requests, and its output is compared with
 // theirs. An *instance* is one start of the service. It has a port of its own, so the run knows which instance has sent a request.
 //
-// Package plan says which faults are tried, and package verdict judges a run that is over. Both are pure. This package runs the service:
+// Package plan says which faults are tried, and package verdict judges a run that is over. Both are pure. Package proxy stands
+// in front of a *dependency*, such as a database. This package runs the service:
 //
 //	config.go     what a front passes in
 //	campaign.go   all runs for one service
@@ -18,12 +19,16 @@
 //	instance.go   the life of an instance, and what is left after its crash
 //	ports.go      the ports of the instances
 //	step.go       a request or a change of the service's state, on its way through the fault
+//	dependency.go what makes runs with dependencies sound: their names, and a fresh state for each run
+//	exchange.go   an exchange with a dependency, on its way through the fault
+//	traffic.go    which exchanges are a sign of work, and which get faults
 //	report.go     the result
 //	clock.go      time that passes more slowly on a busy machine
 //
 // # Invariants
 //
-//   - Once an instance has crashed, no later request or State.Do of it changes a record, an offset, a group or the state.
+//   - Once an instance has crashed, no later request or State.Do of it changes a record, an offset, a group or the state. Its
+//     proxies pass nothing on.
 //   - A run passes only if its fault has fired.
 //   - A run passes as soon as it can, but fails for a missing record only after the service has been at rest for a while.
 package torture

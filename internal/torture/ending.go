@@ -95,12 +95,16 @@ func (s *supervisor) decide() verdict.Ending {
 
 	switch {
 	case s.isFinished():
-		if s.rest() >= s.finalRest() {
+		if s.hasRested(s.finalRest(), s.config.Patience) {
 			return verdict.EndFinished
+		}
+		// If only exchanges keep the run going, the check can tell that they are no work.
+		if s.rest() >= s.finalRest() && s.phase == beforeFault {
+			s.mayCheckEarly = s.config.HasCheck && !s.hasCheckHung
 		}
 	case s.exitsInARow >= verdict.MaxExits, s.exitsInARow >= maxFailedStarts && !s.hasConnected:
 		return verdict.EndExiting
-	case s.rest() >= s.config.Patience, s.rest() >= idleTime && s.isGroupWrong():
+	case s.hasRested(s.config.Patience, s.config.Patience), s.rest() >= idleTime && s.isGroupWrong():
 		return verdict.EndIdle
 	}
 	return verdict.NotEnded
@@ -109,7 +113,7 @@ func (s *supervisor) decide() verdict.Ending {
 // decideByResult ends a run after its fault if the output decides it, and sets mayCheckEarly. mu is held.
 func (s *supervisor) decideByResult() verdict.Ending {
 	settle := settleTime + s.baseline.writeDelay
-	isSettled := s.isReading && s.rest() >= settle && (s.isFinished() || s.rest() >= idleTime)
+	isSettled := s.isReading && s.hasRested(settle, s.config.Quiet) && (s.isFinished() || s.rest() >= idleTime)
 	if s.config.HasCheck {
 		s.mayCheckEarly = isSettled && !s.hasCheckHung
 		return verdict.NotEnded

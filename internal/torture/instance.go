@@ -21,7 +21,10 @@ type Instance struct {
 	Dial wire.DialFunc
 	// IsSecond says that the instance has been started beside another.
 	IsSecond bool
+	// Dependencies has the address of this instance's proxy for each name.
+	Dependencies map[string]string
 
+	taps   map[string]*tap // by dependency
 	run    *run
 	number int             // from 1
 	ctx    context.Context // ends at the crash
@@ -49,8 +52,12 @@ func (r *run) start(isSecond bool) (*Instance, error) {
 	in := &Instance{IsSecond: isSecond, run: r, members: map[member]bool{}, txnIDs: map[string]bool{}}
 	in.ctx, in.cancel = context.WithCancel(r.ctx)
 	srv, err := r.serve(in)
+	if err == nil {
+		err = in.startTaps()
+	}
 	if err != nil {
 		in.cancel()
+		in.closeTaps()
 		return nil, err
 	}
 	in.Addr, in.Dial = srv.Addr(), srv.Dial
@@ -134,6 +141,7 @@ func (in *Instance) clearAfterCrash() {
 	isLast := len(r.living()) == 0
 	r.mu.Unlock()
 	in.steps.Wait()
+	in.awaitTaps()
 
 	in.evict()
 	if isLast { // the response that had a member's id may never have been made

@@ -18,6 +18,8 @@ type Report struct {
 	Passed, Planned int
 	// Untried has the steps at which a planned fault has not been tried. It is empty after a finding.
 	Untried []Untried
+	// Unreached has the faults at exchanges that their runs did not have. They are not in Untried.
+	Unreached []plan.Fault
 	// Notes are sentences about things that weaken or slow down the test.
 	Notes []string
 
@@ -86,13 +88,19 @@ func (r *Report) Lines(replay string) []string {
 	}
 	switch {
 	case len(r.Untried) == 0:
-	case r.Planned > r.Passed:
+	case r.Planned > r.Passed+len(r.Unreached):
 		lines = append(lines, fmt.Sprintf("There are %d faults; raise %s to try all. Some or all were not tried at:",
 			r.Planned, r.spell(verdict.SettingMaxRuns)))
 	default:
 		lines = append(lines, "Some runs had fewer steps than the clean ones, so their fault came at their last step, and not at:")
 	}
 	for _, u := range r.Untried {
+		lines = append(lines, "  "+u.String())
+	}
+	if len(r.Unreached) > 0 {
+		lines = append(lines, "Some runs had fewer exchanges than the clean ones, or no answer to cut, so their fault did not come at:")
+	}
+	for _, u := range untried(r.Unreached) {
 		lines = append(lines, "  "+u.String())
 	}
 	return append(lines, r.Notes...)

@@ -62,6 +62,7 @@ type observations struct {
 	group        string                          // that reads the input; "" while it is not known
 	groups       []string                        // all that the service has used
 	hasConnected bool                            // some instance has sent a request
+	traffic      *traffic
 	delays
 }
 
@@ -102,6 +103,7 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) 
 		config: &c.config, clock: &c.clock, ports: &c.ports, baseline: b, fault: fault, preparing: make(chans.Mutex, 1),
 		observations: observations{delivered: map[stream.TopicPartition]int64{}, group: c.config.Group}, counter: plan.NewCounter(),
 	}
+	r.traffic = newTraffic()
 	if b != nil {
 		r.counter.Unacknowledged = slices.Clone(b.Steps.Unacknowledged)
 	}
@@ -117,8 +119,12 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.service.Close()) }()
+	if err := c.prepare(r.ctx, r.service); err != nil {
+		return nil, err
+	}
 	r.began, r.lastActive = time.Now(), c.clock.now()
 	end, err := r.supervise()
+	r.countExchanges()
 	isLeaking := !r.stop()
 	if err != nil {
 		return nil, err
@@ -180,6 +186,9 @@ func (r *run) stop() (haveReturned bool) {
 		}
 	}
 	r.clearing.Wait()
+	for _, in := range r.instances {
+		in.closeTaps()
+	}
 	return haveReturned
 }
 
@@ -215,13 +224,8 @@ func (r *run) conclude(end verdict.Ending, isLeaking bool) (*result, error) {
 
 // check calls the service's check. hasEnded is false if that was ended after limit, or with the run.
 func (r *run) check(output verdict.Output, limit time.Duration) (hasEnded bool, failure error) {
-	ctx, cancel := context.WithCancel(r.ctx)
+	ctx, cancel := r.clock.withLimit(r.ctx, limit)
 	defer cancel()
-	go func() {
-		defer cancel()
-		for end := r.clock.now() + limit; r.clock.now() < end && chans.Sleep(ctx, tick); {
-		}
-	}()
 	failure = r.service.Check(ctx, slices.Clone(output.Records))
 	return ctx.Err() == nil, failure
 }

@@ -54,12 +54,24 @@ type Service struct {
 	// called several times in a run while the service is at rest, and only its last error counts. So it must not fail the test itself.
 	Check func(ctx context.Context, output []stream.Record) error
 
+	// Dependencies has a name and a TCP address, such as "db": "127.0.0.1:5432", for each database or HTTP service that Run uses. Run has
+	// to connect to DependencyAddr instead. That is a proxy on loopback, where FaultCutRequest and the three after it come. It knows no
+	// protocol. TLS passes through, so set the server's name in the client. Dependencies do not work in a testing/synctest bubble.
+	//
+	// An exchange begins when the service sends on a new connection, or after an answer. It is a sign of work, unless the instance has sent
+	// the same bytes before, as with a ping. Exchanges put off the end of a run by at most Patience. Their number varies with pools and
+	// pings, so a fault whose exchange does not come is only listed, and a replay also tries the two exchanges on either side.
+	Dependencies map[string]string
+	// Before, if set, is called before each run, to remove what the last has left in the dependencies. Its error fails the test.
+	Before func(ctx context.Context) error
+
 	// Without lists the kinds of faults that are not tried. See also Fault.At.
 	Without []Fault
 	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's output names the requests that are left.
 	// Default: 100.
 	MaxRuns int
-	// Parallel is the number of runs at a time. Set it to 1 if the service needs something for itself, such as a port. Default: 100.
+	// Parallel is the number of runs at a time. Set it to 1 if the service needs something for itself, such as a port. Default: 100, or 1
+	// with Dependencies or Before. To raise it then, give each run data of its own: Before can make a table, and keep its name in a State.
 	Parallel int
 	// Quiet is how long a service that has committed all input must write nothing to count as finished. Default: 3 s.
 	Quiet time.Duration
@@ -71,7 +83,7 @@ type Service struct {
 }
 
 // Fault is a kind of fault that TortureService tries. It comes at a request that produces, commits offsets or ends a transaction, or at a
-// call of State.Do.
+// call of State.Do. The last four come at an exchange with one of Service.Dependencies instead.
 type Fault string
 
 const (
@@ -94,10 +106,19 @@ const (
 	FaultRebalance Fault = "rebalance"
 	// FaultZombie holds all requests of the service until a second instance has taken over its partitions and has done its work.
 	FaultZombie Fault = "zombie"
+
+	// FaultCutRequest cuts the connection before the dependency gets the request.
+	FaultCutRequest Fault = "cut-request"
+	// FaultCutAnswer cuts the connection when the dependency answers, so the service never learns the outcome.
+	FaultCutAnswer Fault = "cut-answer"
+	// FaultHold holds the request for as long as FaultStall does, and then crashes the service. The dependency never gets it.
+	FaultHold Fault = "hold"
+	// FaultOutage cuts all connections to the dependency before the request, and resets new ones for as long as FaultStall takes.
+	FaultOutage Fault = "outage"
 )
 
-// At returns the entry of Service.Without that leaves out this kind only at the writes to one topic, or at the commits of one group.
-func (f Fault) At(topicOrGroup string) Fault { return f + Fault(":"+topicOrGroup) }
+// At returns the entry of Service.Without that leaves out this kind only at one topic, group or dependency.
+func (f Fault) At(name string) Fault { return f + Fault(":"+name) }
 
 // serviceFaultVariable names the one fault that TortureService tries.
 const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
@@ -156,6 +177,10 @@ func (s Service) config() torture.Config {
 		ExactlyOnce: s.ExactlyOnce, Ignore: s.Ignore, HasCheck: s.Check != nil,
 		MaxRuns: s.MaxRuns, Parallel: cmp.Or(s.Parallel, defaultParallel), Quiet: s.Quiet, Patience: s.Patience,
 		IsVirtual: inVirtualTime(), Spell: spellField,
+		Dependencies: s.Dependencies, HasBefore: s.Before != nil,
+	}
+	if len(s.Dependencies) > 0 || s.Before != nil { // the runs share something
+		config.Parallel = s.Parallel
 	}
 	for _, topic := range slices.Sorted(maps.Keys(s.Input)) {
 		for _, value := range s.Input[topic] {
@@ -177,6 +202,7 @@ var fieldNames = map[verdict.Setting]string{
 	verdict.SettingPartitions: "Partitions", verdict.SettingExactlyOnce: "ExactlyOnce", verdict.SettingIgnore: "Ignore",
 	verdict.SettingCheck: "Check", verdict.SettingWithout: "Without", verdict.SettingMaxRuns: "MaxRuns",
 	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience",
+	verdict.SettingParallel: "Parallel", verdict.SettingBefore: "Before", verdict.SettingDependency: "Dependencies",
 }
 
 // spellField writes a setting as a field of Service. All that have a value in messages are lists.
@@ -184,6 +210,8 @@ func spellField(s verdict.Setting, values ...string) string {
 	switch {
 	case len(values) == 0:
 		return "Service." + fieldNames[s]
+	case s == verdict.SettingDependencyAddr:
+		return fmt.Sprintf("streamtest.DependencyAddr(ctx, %q)", values[0])
 	case s == verdict.SettingWithout:
 		return "Without: []streamtest.Fault" + strings.TrimPrefix(fmt.Sprintf("%#v", values), "[]string")
 	}
@@ -197,12 +225,12 @@ type serviceRun struct {
 	states map[*stateKey]any // each value is a pointer to the type of its State
 }
 
-// serviceKey is the key of the serviceCall in the context of Service.Run and Service.Check.
+// serviceKey is the key of the serviceCall in the context of Service.Run, Service.Before and Service.Check.
 type serviceKey struct{}
 
 type serviceCall struct {
 	run      *serviceRun
-	instance *torture.Instance // nil in a check
+	instance *torture.Instance // nil outside of Service.Run
 }
 
 func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) (err error) {
@@ -211,13 +239,24 @@ func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) (err error) 
 }
 
 func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {
-	// The check has a goroutine of its own, since it may end that by t.Fatal.
+	return r.call(ctx, func(ctx context.Context) error { return r.Service.Check(ctx, output) })
+}
+
+func (r *serviceRun) Before(ctx context.Context) error {
+	if r.Service.Before == nil {
+		return nil
+	}
+	return r.call(ctx, r.Service.Before)
+}
+
+// call calls Service.Before or Service.Check in a goroutine of its own, since fn may end that by t.Fatal.
+func (r *serviceRun) call(ctx context.Context, fn func(context.Context) error) error {
 	failure := make(chan error, 1)
 	go func() {
 		err := fmt.Errorf("its goroutine has ended, as after t.Fatal; it should return an error instead")
 		defer func() { failure <- err }()
 		defer catchPanic(&err)
-		err = r.Service.Check(context.WithValue(ctx, serviceKey{}, serviceCall{run: r}), output)
+		err = fn(context.WithValue(ctx, serviceKey{}, serviceCall{run: r}))
 	}()
 	select {
 	case err := <-failure:
@@ -236,7 +275,7 @@ func catchPanic(err *error) {
 	}
 }
 
-var errNoServiceCall = fmt.Errorf("%w: the context does not come from Service.Run or Service.Check", stream.ErrInvalidConfig)
+var errNoServiceCall = fmt.Errorf("%w: the context does not come from Service.Run, Service.Before or Service.Check", stream.ErrInvalidConfig)
 
 // DialService returns a function that connects to the broker in memory. ctx is the context of Service.Run, or one derived from it.
 // In real time a client can also use the address alone.

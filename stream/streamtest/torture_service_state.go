@@ -4,7 +4,7 @@ import "context"
 
 // State stands for a database of a service under TortureService. Each run has a value of the type S, which starts as the zero value and
 // survives the crashes of that run. The context of a call tells which run and which instance it belongs to. So it has to be the context of
-// Service.Run or Service.Check, or one derived from it; otherwise the call returns stream.ErrInvalidConfig.
+// Service.Run, Service.Before or Service.Check, or one derived from it; otherwise the call returns stream.ErrInvalidConfig.
 //
 // The zero State is ready to use, and must not be copied. It is safe for concurrent use.
 type State[S any] struct{ key stateKey }

@@ -189,7 +189,7 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest": {"stream/wire", "internal/test/history", "internal/intercept", "internal/torture", "internal/torture/plan",
 		"internal/torture/verdict"},
-	"internal/torture":         {"stream/wire", "internal/intercept", "internal/torture/plan", "internal/torture/verdict"},
+	"internal/torture":         {"stream/wire", "internal/intercept", "internal/torture/plan", "internal/torture/verdict", "internal/torture/proxy"},
 	"internal/torture/verdict": {"internal/intercept", "internal/torture/plan"},
 	"internal/torture/plan":    {"internal/intercept"},
 	"stream/outbox":            {"stream/job"},

@@ -26,7 +26,9 @@ const (
 )
 
 // Kinds lists all kinds in the order in which they are tried. Those that find the most mistakes come first.
-var Kinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
+var Kinds = slices.Concat(exchangeKinds, requestKinds)
+
+var requestKinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
 
 // SecondInstanceKinds are the kinds that start a second instance.
 var SecondInstanceKinds = []string{string(Rebalance), string(Zombie)}
@@ -42,6 +44,10 @@ var kindPhrases = map[Kind]string{
 	Eviction:         "an eviction from the group before",
 	Rebalance:        "a rebalance with a second instance before",
 	Zombie:           "a pause in which a second instance takes over, before",
+	CutRequest:       "a cut connection before the request of",
+	CutAnswer:        "a cut connection before the answer of",
+	Hold:             "a long wait, and then a crash, at",
+	Outage:           "an outage that begins at",
 }
 
 // MovesPartitions reports whether the kind takes partitions from a member of a group.
@@ -77,7 +83,8 @@ func StepOf(kind intercept.Kind) Step {
 
 // kindsAt has the faults that can tell a wrong service from a correct one, at each kind of step.
 var kindsAt = map[Step][]Kind{
-	Produce:   Kinds,
+	Exchange:  exchangeKinds,
+	Produce:   requestKinds,
 	Commit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
 	TxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
 	EndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
@@ -109,7 +116,7 @@ func RefusalCode(kind Kind, step Step) intercept.Code {
 // A client forms its batches differently in each run, so a run may lack a third Produce request. But each run sends a third record.
 type Series struct {
 	Step Step
-	Name string // of the topic or the group; "" for the other steps
+	Name string // of the topic, the group or the dependency; "" for the other steps
 }
 
 // Fault is a kind of fault at the first step of a series that takes its level to Mark or above.
@@ -120,16 +127,24 @@ type Fault struct {
 }
 
 // String returns the text that ParseFault reads.
-func (f Fault) String() string { return fmt.Sprintf("%s:%s:%s:%d", f.Kind, f.Step, f.Name, f.Mark) }
+func (f Fault) String() string {
+	if f.IsAtDependency() {
+		return fmt.Sprintf("%s:%s:%d", f.Kind, f.Name, f.Mark)
+	}
+	return fmt.Sprintf("%s:%s:%s:%d", f.Kind, f.Step, f.Name, f.Mark)
+}
 
-// ParseFault reads a text such as "stall:Produce:invoices:3".
+// ParseFault reads a text such as "stall:Produce:invoices:3" or "cut-answer:db:3".
 func ParseFault(text string) (Fault, error) {
 	kind, rest, _ := strings.Cut(text, ":")
-	step, rest, _ := strings.Cut(rest, ":")
+	step := string(Exchange)
+	if !slices.Contains(exchangeKinds, Kind(kind)) {
+		step, rest, _ = strings.Cut(rest, ":")
+	}
 	end := strings.LastIndexByte(rest, ':') // the name of a group may have colons
 	mark, err := strconv.ParseInt(rest[end+1:], 10, 64)
 	if err != nil || end < 0 || mark < 1 || !slices.Contains(kindsAt[Step(step)], Kind(kind)) {
-		return Fault{}, fmt.Errorf("%q is not a fault as a report prints it, such as stall:Produce:invoices:3", text)
+		return Fault{}, fmt.Errorf("%q is not a fault as a report prints it, such as stall:Produce:invoices:3 or cut-answer:db:3", text)
 	}
 	return Fault{Kind(kind), Series{Step(step), rest[:end]}, mark}, nil
 }
@@ -154,6 +169,8 @@ func (s Series) Describe(marks string) string {
 		return fmt.Sprintf("the Produce request with record %s for %q", marks, s.Name)
 	case Commit, TxnCommit:
 		return fmt.Sprintf("the %s request of %q that covers input record %s", s.Step, s.Name, marks)
+	case Exchange:
+		return fmt.Sprintf("exchange %s with %q", marks, s.Name)
 	case EndTxn:
 		return fmt.Sprintf("the EndTxn request that covers record or offset %s of all transactions", marks)
 	}

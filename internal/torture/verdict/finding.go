@@ -58,6 +58,9 @@ func (f *Finding) Lines() []string {
 	if f.Problem == Stuck && f.Log != "" {
 		lines = append(lines, strings.Split("the service's last output:\n"+f.Log, "\n")...)
 	}
+	if f.Cause == "" {
+		return lines
+	}
 	return append(lines, wrap("likely cause: "+f.Cause)...)
 }
 

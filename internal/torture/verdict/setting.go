@@ -16,4 +16,8 @@ const (
 	SettingMaxRuns
 	SettingQuiet
 	SettingPatience
+	SettingParallel
+	SettingBefore
+	SettingDependency
+	SettingDependencyAddr // where the service finds the proxy; its value is the name of a dependency
 )

@@ -21,10 +21,18 @@ type Event struct {
 	Request intercept.Request // of a step other than Do
 	Remark  string            // describes an event that is no step
 
+	// These are of an exchange. Digest is equal for equal requests, and is set once there is an answer.
+	Dependency string
+	Mark       int64
+	Digest     uint64
+
 	IsFault bool
 	Outcome Outcome
 	Code    intercept.Code // of a refusal
 }
+
+// RemarkFetch begins the remark on a Fetch that has got records.
+const RemarkFetch = "Fetch up to "
 
 // RemarkContinues is in the trace where the step of a zombie has its effect.
 const RemarkContinues = "continues with the marked step"
@@ -38,6 +46,7 @@ const (
 	Succeeded                   // it has had its effect, and the service has been told
 	ResponseLost                // it has had its effect, but the service has not been told
 	Refused
+	Sent // a dependency has got the request, and has not answered
 )
 
 func (e *Event) hasEffect() bool { return e.Outcome == Succeeded || e.Outcome == ResponseLost }
@@ -52,6 +61,8 @@ func (e *Event) String() string {
 	switch e.Step {
 	case "":
 		return text
+	case plan.Exchange:
+		return e.describeExchange()
 	case plan.Produce:
 		text = "Produce"
 		if records := e.Request.Records; len(records) > 0 {

@@ -105,6 +105,10 @@ func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 		f.Problem, f.Records = Loses, q.struckFirst(d.Missing)
 		f.Cause = q.whyLost(f.Records[0], d.Foreign)
 	}
+	if run.Fault.IsAtDependency() && (f.Problem == FailsCheck || f.Problem == Loses) {
+		q.named = nil
+		f.Cause = q.whyAtDependency()
+	}
 	q.named = append(q.named, q.find(func(e *Event) bool { return e.Remark == RemarkContinues })...)
 	f.Requests = excerpt(run.Events, q.named)
 	return f
