@@ -274,6 +274,8 @@ type tortureResult struct {
 type tortureFinding struct {
 	Problem     verdict.Problem `json:"problem"`
 	Records     []jsonRecord    `json:"records,omitempty"`
+	Instead     []jsonRecord    `json:"instead,omitempty"`
+	Symptom     string          `json:"symptom,omitempty"`
 	CheckError  string          `json:"check_error,omitempty"`
 	Fault       string          `json:"fault"`
 	Description string          `json:"fault_description"`
@@ -304,9 +306,7 @@ func (a *app) printTortureReport(report *torture.Report) error {
 		result.Finding = &tortureFinding{
 			Problem: f.Problem, CheckError: f.CheckError, Fault: f.Fault.String(), Description: f.Fault.Describe(),
 			Requests: f.Requests, Cause: f.Cause, Replay: replay, Log: f.Log,
-		}
-		for _, r := range f.Records {
-			result.Finding.Records = append(result.Finding.Records, toJSON(r.Topic, new(ops.RecordOf(&r))))
+			Records: recordsToJSON(f.Records), Instead: recordsToJSON(f.Instead), Symptom: f.Symptom,
 		}
 	}
 
@@ -319,6 +319,13 @@ func (a *app) printTortureReport(report *torture.Report) error {
 		}
 	}
 	return failure
+}
+
+func recordsToJSON(records []stream.Record) (all []jsonRecord) {
+	for _, r := range records {
+		all = append(all, toJSON(r.Topic, new(ops.RecordOf(&r))))
+	}
+	return all
 }
 
 // replayCommand returns the command line args with --only for a fault.

@@ -1,6 +1,7 @@
 package torture_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -30,13 +31,43 @@ func commit(offset int64) *verdict.Event {
 	return &verdict.Event{Step: plan.Commit, Request: intercept.Request{Offsets: offsets}, Outcome: verdict.Succeeded}
 }
 
+// fetch gets both records of the input.
+func fetch() *verdict.Event {
+	return &verdict.Event{Remark: "Fetch", Delivered: commit(2).Request.Offsets}
+}
+
+// restart stands before the events of the next instance.
+func restart() *verdict.Event { return &verdict.Event{Remark: "starts"} }
+
+func change(outcome verdict.Outcome) *verdict.Event {
+	return &verdict.Event{Step: plan.Do, Outcome: outcome}
+}
+
+// inTxn makes a Produce or a commit part of a transaction.
+func inTxn(e *verdict.Event) *verdict.Event {
+	e.Request.TransactionalID = "t"
+	if e.Step == plan.Commit {
+		e.Step = plan.TxnCommit
+	}
+	return e
+}
+
+func endTxn(isCommit bool) *verdict.Event {
+	return inTxn(&verdict.Event{Step: plan.EndTxn, Request: intercept.Request{IsCommit: isCommit}, Outcome: verdict.Succeeded})
+}
+
+func with(outcome verdict.Outcome, e *verdict.Event) *verdict.Event {
+	e.Outcome = outcome
+	return e
+}
+
 // struck marks the event at which the fault comes.
 func struck(e *verdict.Event) *verdict.Event {
 	e.IsFault = true
 	return e
 }
 
-// verdictCase is a run of a service whose clean runs have written "a b".
+// verdictCase is a run of a service whose clean runs have written "a b", for two input records.
 type verdictCase struct {
 	name   string
 	rules  verdict.Rules
@@ -45,25 +76,47 @@ type verdictCase struct {
 	output string
 	ending verdict.Ending // default: EndFinished
 	check  error
+	// clean changes what the clean runs have shown.
+	clean func(*verdict.Clean)
 
 	problem verdict.Problem // "": it passes
-	cause   string          // a part of it
+	cause   string          // a part of it; "": there is none
 }
 
 func (c verdictCase) judge() *verdict.Finding {
 	c.rules.Spell = func(s verdict.Setting, _ ...string) string { return fmt.Sprint("setting ", s) }
+	instance := 1
 	for i, e := range c.events {
-		e.Index = i
+		if e.Remark == restart().Remark {
+			instance++
+		}
+		e.Index, e.Instance = i, cmp.Or(e.Instance, instance)
 	}
 	if c.ending == verdict.NotEnded {
 		c.ending = verdict.EndFinished
 	}
 	clean := verdict.Clean{Output: verdict.NewOutput(recordsOf("a b"), c.rules.Ignore), Commits: true}
+	clean.Input = map[stream.TopicPartition]int64{{Topic: "in"}: 2}
+	if c.clean != nil {
+		c.clean(&clean)
+	}
 	run := verdict.Run{
 		Fault: plan.Fault{Kind: c.kind}, Events: c.events, Output: verdict.NewOutput(recordsOf(c.output), c.rules.Ignore),
 		HasCommitted: c.ending == verdict.EndFinished, Ending: c.ending, CheckErr: c.check,
 	}
 	return verdict.Judge(&c.rules, &clean, &run)
+}
+
+func (c verdictCase) verify(t *testing.T) {
+	var got verdict.Finding
+	if f := c.judge(); f != nil {
+		got = *f
+	}
+	kit.Eq(t, "problem", got.Problem, c.problem)
+	kit.Contains(t, got.Cause, c.cause)
+	if c.cause == "" {
+		kit.Eq(t, "cause", got.Cause, "")
+	}
 }
 
 func TestVerdicts(t *testing.T) {
@@ -72,6 +125,9 @@ func TestVerdicts(t *testing.T) {
 	sentTwice := func() events {
 		return events{struck(produce("a", verdict.ResponseLost)), produce("a b", verdict.Succeeded), commit(2)}
 	}
+	readTwice := func(values string) events {
+		return events{fetch(), struck(produce("a", verdict.ResponseLost)), restart(), fetch(), produce(values, verdict.Succeeded), commit(2)}
+	}
 	for _, c := range []verdictCase{
 		{name: "another order", kind: plan.CrashAfter, events: sentTwice(), output: "b a"},
 		{name: "a repeat", kind: plan.CrashAfter, events: sentTwice(), output: "a a b"},
@@ -79,7 +135,7 @@ func TestVerdicts(t *testing.T) {
 		{name: "other values that are ignored", rules: verdict.Rules{Ignore: []string{"value"}}, events: sentTwice(), output: "c d"},
 		{name: "a check that passes", rules: checked, events: sentTwice()},
 		{
-			name: "a repeat after a crash", rules: once, kind: plan.CrashAfter, events: sentTwice(), output: "a a b",
+			name: "a repeat after a crash", rules: once, kind: plan.CrashAfter, events: readTwice("a b"), output: "a a b",
 			problem: verdict.Repeats, cause: "at-least-once delivery",
 		},
 		{
@@ -87,8 +143,8 @@ func TestVerdicts(t *testing.T) {
 			problem: verdict.Repeats, cause: "not idempotent",
 		},
 		{
-			name: "a further record, exactly once", rules: once, kind: plan.CrashAfter, events: sentTwice(), output: "a b c",
-			problem: verdict.Adds, cause: "handled some input twice",
+			name: "a further record, exactly once", rules: once, kind: plan.CrashAfter, events: readTwice("b c"), output: "a b c",
+			problem: verdict.Adds, cause: "counted a record twice",
 		},
 		{
 			name: "a commit first", kind: plan.CrashBefore, events: events{commit(2), struck(produce("b", verdict.Unanswered))}, output: "a",
@@ -107,25 +163,135 @@ func TestVerdicts(t *testing.T) {
 			problem: verdict.Loses, cause: "only in the service's memory",
 		},
 		{
-			name: "a loop that has ended", kind: plan.Eviction, events: events{struck(commit(1))}, output: "a", ending: verdict.EndIdle,
-			problem: verdict.Stuck, cause: "has done nothing",
+			name: "a rest without an error", kind: plan.Eviction, events: events{struck(commit(1))}, output: "a", ending: verdict.EndIdle,
+			problem: verdict.Stuck,
 		},
 		{
 			name: "a start that fails", rules: checked, kind: plan.CrashAfter, events: events{struck(commit(1))}, ending: verdict.EndExiting,
-			check: errors.New("one row"), problem: verdict.Stuck, cause: "exited 10 times",
+			check: errors.New("one row"), problem: verdict.Stuck, cause: "before it got any input",
 		},
 		{
-			name: "a check that fails", rules: checked, kind: plan.Zombie, events: sentTwice(), check: errors.New("three rows"),
+			name: "a check that fails", rules: checked, kind: plan.Zombie, events: readTwice("a b"), check: errors.New("three rows"),
 			problem: verdict.FailsCheck, cause: "Two instances",
 		},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			var got verdict.Finding
-			if f := c.judge(); f != nil {
-				got = *f
-			}
-			kit.Eq(t, "problem", got.Problem, c.problem)
-			kit.Contains(t, got.Cause, c.cause)
-		})
+		t.Run(c.name, c.verify)
+	}
+}
+
+// A cause is given only if the requests show it.
+func TestCauses(t *testing.T) {
+	type events = []*verdict.Event
+	const ok, refused, unanswered, lost = verdict.Succeeded, verdict.Refused, verdict.Unanswered, verdict.ResponseLost
+	once, checked, wrong := verdict.Rules{ExactlyOnce: true}, verdict.Rules{HasCheck: true}, errors.New("wrong rows")
+	filters := func(c *verdict.Clean) { c.Input[stream.TopicPartition{Topic: "in", Partition: 1}] = 1 }
+	changes := func(c *verdict.Clean) { c.Steps.Marks = map[plan.Series][]int64{{Step: plan.Do}: {1, 2}} }
+	for _, c := range []verdictCase{
+		{
+			name: "a refusal in a transaction that commits", output: "b", problem: verdict.Loses, cause: "committed a transaction without it",
+			events: events{fetch(), struck(inTxn(produce("a", refused))), inTxn(produce("b", ok)), inTxn(commit(2)), endTxn(true)},
+		},
+		{
+			name: "the same with offsets outside", output: "b", problem: verdict.Loses, cause: "committed a transaction without it",
+			events: events{fetch(), struck(inTxn(produce("a", refused))), inTxn(produce("b", ok)), endTxn(true), commit(2)},
+		},
+		{
+			name: "an abort without a seek", output: "b", problem: verdict.Loses, cause: "read on, and committed offset 2",
+			events: events{
+				fetch(), inTxn(produce("a", ok)), inTxn(commit(1)), struck(with(refused, endTxn(true))),
+				inTxn(produce("b", ok)), inTxn(commit(2)), endTxn(true),
+			},
+		},
+		{
+			name: "offsets before their transaction", output: "b", problem: verdict.Loses, cause: "offset 1 of in-0 outside the transaction",
+			events: events{fetch(), inTxn(produce("a", ok)), struck(commit(1)), restart(), inTxn(produce("b", ok)), commit(2), endTxn(true)},
+		},
+		{
+			name: "counting twice", output: "b c", problem: verdict.Differs, cause: "counted a record twice",
+			events: events{fetch(), struck(produce("a", unanswered)), restart(), fetch(), produce("b c", ok), commit(2)},
+		},
+		{
+			name: "a sum that lacks a record", output: "c", problem: verdict.Differs, cause: "before all output for that input",
+			events: events{fetch(), struck(commit(1)), restart(), fetch(), produce("c", ok), commit(2)},
+		},
+		{
+			name: "another result without a restart", output: "a c", problem: verdict.Differs,
+			events: events{fetch(), struck(produce("a", lost)), produce("c", ok), commit(2)},
+		},
+		{
+			name: "a note of duplicates that comes first", output: "a", problem: verdict.Loses, cause: "Instance 2 got the uncommitted input",
+			events: events{fetch(), produce("a", ok), commit(1), struck(produce("b", unanswered)), restart(), fetch(), commit(2)},
+		},
+		{
+			name: "a filter, so that no count tells", clean: filters, output: "a", problem: verdict.Loses,
+			events: events{fetch(), produce("a", ok), commit(1), struck(produce("b", unanswered)), restart(), fetch(), commit(2)},
+		},
+		{
+			name: "a filter that commits all", clean: filters, output: "a", problem: verdict.Loses, cause: "offset 2 of in-0 before",
+			events: events{fetch(), produce("a", ok), commit(2), struck(produce("b", unanswered)), restart()},
+		},
+		{
+			name: "a filter that always commits first", output: "b", problem: verdict.Loses, cause: "offset 1 of in-0 before",
+			events: events{fetch(), commit(1), struck(produce("a", unanswered)), restart(), fetch(), commit(3), produce("b", ok)},
+			clean: func(c *verdict.Clean) {
+				c.Input[stream.TopicPartition{Topic: "in"}] = 3
+				c.Events = events{commit(3), produce("a b", ok)}
+			},
+		},
+		{
+			name: "no group", clean: func(c *verdict.Clean) { c.Commits = false }, output: "b", problem: verdict.Loses, cause: "outside of Kafka",
+			events: events{fetch(), struck(produce("a", unanswered)), restart(), produce("b", ok)},
+		},
+		{
+			name: "a repeat without a reason", rules: once, output: "a a b", problem: verdict.Repeats,
+			events: events{fetch(), produce("a", ok), struck(commit(1)), produce("a b", ok), commit(2)},
+		},
+		{
+			name: "refused offsets in a transaction that commits", rules: once, output: "a a b", problem: verdict.Repeats, cause: "Abort it",
+			events: events{
+				inTxn(produce("a", ok)), struck(with(refused, inTxn(commit(1)))), endTxn(true), restart(), inTxn(produce("a b", ok)), endTxn(true),
+			},
+		},
+		{
+			name: "refused offsets that are sent again", rules: once, output: "a a b", problem: verdict.Repeats,
+			events: events{
+				inTxn(produce("a", ok)), struck(with(refused, inTxn(commit(1)))), inTxn(commit(1)), endTxn(true),
+				inTxn(produce("a b", ok)), endTxn(true),
+			},
+		},
+		{
+			name: "a transaction with an unknown outcome", rules: once, output: "a a b", problem: verdict.Repeats, cause: "unknown outcome",
+			events: events{inTxn(produce("a", ok)), struck(with(lost, endTxn(true))), inTxn(produce("a b", ok)), endTxn(true)},
+		},
+		{
+			name: "a check that may miss work or find it twice", rules: checked, check: wrong, problem: verdict.FailsCheck,
+			events: events{fetch(), struck(commit(1)), restart(), fetch(), commit(2)},
+		},
+		{
+			name: "a check after all was committed", rules: checked, check: wrong, problem: verdict.FailsCheck, cause: "no input was delivered again",
+			events: events{fetch(), struck(commit(2)), restart()},
+		},
+		{
+			name: "a check after nothing was committed", rules: checked, check: wrong, problem: verdict.FailsCheck, cause: "all input was delivered",
+			events: events{fetch(), struck(with(unanswered, commit(2))), restart(), fetch(), commit(2)},
+		},
+		{
+			name: "a change that is retried", rules: checked, clean: changes, check: wrong, problem: verdict.FailsCheck,
+			events: events{fetch(), struck(change(refused)), change(ok), commit(1), change(ok), commit(2)},
+		},
+		{
+			name: "a change that is given up", rules: checked, clean: changes, check: wrong, problem: verdict.FailsCheck, cause: "was not done",
+			events: events{fetch(), struck(change(refused)), commit(1), change(ok), commit(2)},
+		},
+		{
+			name: "a loop that has ended", output: "a", ending: verdict.EndIdle, problem: verdict.Stuck, cause: "left its loop",
+			events: events{fetch(), struck(produce("b", refused))},
+		},
+		{
+			name: "a successor that hangs", output: "a", ending: verdict.EndIdle, problem: verdict.Stuck,
+			events: events{fetch(), struck(produce("b", unanswered)), restart()},
+		},
+	} {
+		t.Run(c.name, c.verify)
 	}
 }

@@ -180,7 +180,7 @@ func (r *run) noteDelivery(in *Instance, ends []intercept.Position) {
 		r.counter.StartLevels = maps.Clone(r.counter.Levels)
 	}
 	if r.isAboutWork(topics) {
-		r.remark(in, verdict.RemarkFetch+verdict.DescribeOffsets(ends))
+		r.trace(in, &verdict.Event{Remark: "Fetch up to " + verdict.DescribeOffsets(ends), Delivered: ends})
 		r.noteActivity()
 	}
 }

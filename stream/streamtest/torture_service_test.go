@@ -539,7 +539,7 @@ func TestStateInMemoryIsFound(t *testing.T) {
 			return kgo.StringRecord(fmt.Sprint(string(r.Value), count))
 		})).Run(ctx, addr)
 	}
-	fails(t, s, `The service wrote "b1" in "out", and 1 more instead`)
+	fails(t, s, "writes other records than without a fault", `instead: "b1" in "out", and 1 more`, "a restart loses")
 }
 
 func TestStuckService(t *testing.T) {

@@ -3,7 +3,6 @@ package verdict
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/runnelmq/runnel/internal/torture/plan"
 )
@@ -21,8 +20,6 @@ func (e *Event) describeExchange() string {
 	return text
 }
 
-func (e *Event) isDelivery() bool { return strings.HasPrefix(e.Remark, RemarkFetch) }
-
 // whyAtDependency returns the cause of a wrong result after a fault at an exchange, or "". The proxy cannot tell which record a request is
 // for, or a write from a ping. So a cause needs an order of events that leaves no other reading.
 func (q *inquiry) whyAtDependency() string {
@@ -31,12 +28,12 @@ func (q *inquiry) whyAtDependency() string {
 	isAnsweredBetween := func(from, to int) bool {
 		return slices.ContainsFunc(answered, func(e *Event) bool { return from < e.Index && e.Index < to })
 	}
-	isDeliveredAgain := slices.ContainsFunc(q.Events[struck.Index:], func(e *Event) bool { return e.isDelivery() && e.Instance != struck.Instance })
-	commits := q.find(func(e *Event) bool { return e.isCommit() && e.Instance == struck.Instance })
+	isDeliveredAgain := q.next(struck, func(e *Event) bool { return len(e.Delivered) > 0 && e.Instance != struck.Instance }) != nil
+	commits := slices.DeleteFunc(q.commits(), func(e *Event) bool { return e.Instance != struck.Instance })
 	next := slices.IndexFunc(commits, func(e *Event) bool { return e.Index > struck.Index })
 	advice := fmt.Sprintf("Commit an offset only after %q has confirmed the work for all records before it.", struck.Dependency)
 	name := func(commit *Event) string {
-		q.named = append(q.named, commit)
+		q.name(commit)
 		return DescribeOffsets(commit.Request.Offsets)
 	}
 
@@ -62,7 +59,7 @@ func (q *inquiry) whyDoneTwice(answered []*Event, isDeliveredAgain bool) string 
 	struck := q.struck
 	// A request that has also come before, such as a login or BEGIN, is not the work for one record.
 	if i := slices.IndexFunc(answered, func(e *Event) bool { return e.Digest == struck.Digest }); i >= 0 && answered[i].Index > struck.Index {
-		q.named = append(q.named, answered[i])
+		q.name(answered[i])
 		return fmt.Sprintf("%q had answered exchange %d, but the service never learned that, and sent the same request again in exchange %d. %s",
 			struck.Dependency, struck.Mark, answered[i].Mark, advice)
 	}

@@ -15,6 +15,7 @@ const (
 	Loses      Problem = "lost"
 	Repeats    Problem = "repeated"
 	Adds       Problem = "unexpected"
+	Differs    Problem = "different"
 	Stuck      Problem = "stuck"
 	FailsCheck Problem = "check"
 )
@@ -23,6 +24,7 @@ var headlines = map[Problem]string{
 	Loses:      "the service loses a record",
 	Repeats:    "the service repeats a record",
 	Adds:       "the service writes a record that it does not write without a fault",
+	Differs:    "the service writes other records than without a fault",
 	Stuck:      "the service gets stuck",
 	FailsCheck: "the check fails after a fault",
 }
@@ -32,11 +34,16 @@ type Finding struct {
 	Problem Problem
 	Fault   plan.Fault
 	// Records are those that are missing or too many.
-	Records    []stream.Record
+	Records []stream.Record
+	// Instead has the records that are in the place of those, if the problem is Differs.
+	Instead []stream.Record
+	// Symptom says in which way the service is stuck.
+	Symptom    string
 	CheckError string
 	// Requests has a line for each event around the fault.
 	Requests []string
-	Cause    string
+	// Cause is "" if the requests show none.
+	Cause string
 	// Log has the last lines that the service has printed.
 	Log string
 }
@@ -44,8 +51,14 @@ type Finding struct {
 // Lines returns the finding for a terminal.
 func (f *Finding) Lines() []string {
 	lines := []string{headlines[f.Problem]}
+	if f.Symptom != "" {
+		lines = append(lines, wrap(f.Symptom)...)
+	}
 	if len(f.Records) > 0 {
 		lines = append(lines, "record: "+quoteFirst(f.Records))
+	}
+	if len(f.Instead) > 0 {
+		lines = append(lines, "instead: "+quoteFirst(f.Instead))
 	}
 	if f.CheckError != "" {
 		lines = append(lines, strings.Split("check: "+f.CheckError, "\n")...)

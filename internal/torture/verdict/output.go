@@ -119,6 +119,20 @@ type Difference struct {
 // IsEmpty reports whether the outputs are equal.
 func (d Difference) IsEmpty() bool { return len(d.Missing)+len(d.Repeated)+len(d.Foreign) == 0 }
 
+// unreplaced returns the missing records of the topics that have no foreign ones. In the others the service may have computed a wrong
+// result from all of its input, as one does that counts twice.
+func (d Difference) unreplaced() []stream.Record {
+	hasForeign := map[string]bool{}
+	for _, r := range d.Foreign {
+		hasForeign[r.Topic] = true
+	}
+	return slices.DeleteFunc(slices.Clone(d.Missing), func(r stream.Record) bool { return hasForeign[r.Topic] })
+}
+
+func inTopic(records []stream.Record, topic string) []stream.Record {
+	return slices.DeleteFunc(slices.Clone(records), func(r stream.Record) bool { return r.Topic != topic })
+}
+
 // DifferenceFrom compares m with the clean output.
 func (m Output) DifferenceFrom(clean Output) (d Difference) {
 	d.Missing = clean.beyond(m)

@@ -20,6 +20,8 @@ type Event struct {
 	Step    plan.Step         // "" unless a fault can come there
 	Request intercept.Request // of a step other than Do
 	Remark  string            // describes an event that is no step
+	// Delivered has the offset after the last record that a Fetch has got, for each partition.
+	Delivered []intercept.Position
 
 	// These are of an exchange. Digest is equal for equal requests, and is set once there is an answer.
 	Dependency string
@@ -30,9 +32,6 @@ type Event struct {
 	Outcome Outcome
 	Code    intercept.Code // of a refusal
 }
-
-// RemarkFetch begins the remark on a Fetch that has got records.
-const RemarkFetch = "Fetch up to "
 
 // RemarkContinues is in the trace where the step of a zombie has its effect.
 const RemarkContinues = "continues with the marked step"
@@ -50,11 +49,6 @@ const (
 )
 
 func (e *Event) hasEffect() bool { return e.Outcome == Succeeded || e.Outcome == ResponseLost }
-
-// isCommit reports whether the event has stored offsets, at least inside a transaction.
-func (e *Event) isCommit() bool {
-	return (e.Step == plan.Commit || e.Step == plan.TxnCommit) && e.hasEffect()
-}
 
 func (e *Event) String() string {
 	text := e.Remark

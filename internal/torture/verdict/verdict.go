@@ -1,4 +1,5 @@
-// Package verdict judges the runs of a service, and guesses the cause of a finding. It is pure: it gets the record of a run that is over.
+// Package verdict judges the runs of a service, and gives the cause of a finding if the requests show it. It is pure: it gets the
+// record of a run that is over.
 package verdict
 
 import (
@@ -7,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/torture/plan"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // Rules say what counts as right. torture.Config explains the fields.
@@ -24,6 +26,8 @@ type Rules struct {
 type Clean struct {
 	Output Output
 	Steps  plan.Steps
+	Events []*Event                        // of the first
+	Input  map[stream.TopicPartition]int64 // the end of each partition
 	// Commits says that the group commits some of its input.
 	Commits bool
 }
@@ -84,32 +88,40 @@ func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 	f := &Finding{Fault: run.Fault, Log: run.Log}
 	d := run.Output.DifferenceFrom(clean.Output)
 	isStuck := run.Ending != EndFinished && (!run.HasCommitted || run.Ending == EndRestless) && (clean.Commits || run.Ending != EndIdle)
+	if rules.HasCheck {
+		f.CheckError = run.CheckErr.Error()
+	}
+	lost := d.unreplaced()
 	switch {
 	case rules.HasCheck && isStuck:
 		f.Problem, f.Cause = Stuck, q.whyStuck()
-		f.CheckError = run.CheckErr.Error()
 	case rules.HasCheck:
 		f.Problem, f.Cause = FailsCheck, q.whyCheckFails()
-		f.CheckError = run.CheckErr.Error()
 	case rules.ExactlyOnce && len(d.Repeated) > 0:
 		f.Problem, f.Records = Repeats, d.Repeated
 		f.Cause = q.whyRepeated(d.Repeated[0])
 	case len(d.Missing) == 0:
 		f.Problem, f.Records = Adds, d.Foreign
-		f.Cause = "The service has handled some input twice, or with another state, and so has computed a result that no clean run has. " +
-			"Its state, its output and its offsets have to commit together."
+		f.Cause = q.whyForeign(d.Foreign[0])
 	case isStuck:
 		f.Problem, f.Records = Stuck, d.Missing
 		f.Cause = q.whyStuck()
+	case len(lost) == 0:
+		f.Problem, f.Records = Differs, d.Missing
+		f.Instead = inTopic(d.Foreign, d.Missing[0].Topic)
+		f.Cause = q.whyForeign(f.Instead[0])
 	default:
-		f.Problem, f.Records = Loses, q.struckFirst(d.Missing)
-		f.Cause = q.whyLost(f.Records[0], d.Foreign)
+		f.Problem, f.Records = Loses, q.struckFirst(lost)
+		f.Cause = q.whyLost(f.Records[0])
 	}
 	if run.Fault.IsAtDependency() && (f.Problem == FailsCheck || f.Problem == Loses) {
 		q.named = nil
 		f.Cause = q.whyAtDependency()
 	}
-	q.named = append(q.named, q.find(func(e *Event) bool { return e.Remark == RemarkContinues })...)
+	if f.Problem == Stuck {
+		f.Symptom = q.describeStuck()
+	}
+	q.name(q.find(func(e *Event) bool { return e.Remark == RemarkContinues })...)
 	f.Requests = excerpt(run.Events, q.named)
 	return f
 }
