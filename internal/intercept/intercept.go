@@ -96,7 +96,8 @@ func (x *Exchange) Serve() (Answer, error) {
 const refusalDelay = 10 * time.Millisecond
 
 // Refuse makes the response that refuses the request with an error code, and keeps it for Send. If topic is not empty, the most common
-// kinds of request refuse only that topic, and serve the others.
+// kinds of request refuse only that topic, and serve the others. The request has no effect, except for a Produce with a
+// code that Kafka gives after it has stored the batch.
 //
 // For a Produce with acks=0 it returns ErrDisconnect, since Kafka tells such a producer of an error by closing the connection.
 func (x *Exchange) Refuse(code Code, topic string) (err error) {

@@ -16,6 +16,12 @@ var refusedByTopic = []kmsg.Key{
 	kmsg.CreatePartitions, kmsg.DeleteRecords,
 }
 
+// NeedsAcksAll reports whether Kafka gives the code to a Produce only if that has acks=all.
+func (c Code) NeedsAcksAll() bool { return c == NotEnoughReplicas || c == NotEnoughReplicasAfterAppend }
+
+// followsAppend reports whether Kafka gives the code to a Produce whose batch it has stored, while it waits for the replicas.
+func (c Code) followsAppend() bool { return c == RequestTimedOut || c == NotEnoughReplicasAfterAppend }
+
 // refuse returns the response that refuses req, or its part for topic if that is not empty.
 func refuse(conn Conn, req kmsg.Request, code Code, topic string) (kmsg.Response, error) {
 	isRefused := func(name string) bool { return topic == "" || name == topic }
@@ -33,7 +39,13 @@ func refuse(conn Conn, req kmsg.Request, code Code, topic string) (kmsg.Response
 		return refusalOf(req, code), nil
 	}
 
-	refusal := refusalOf(withTopics(conn, req, isRefused), code)
+	refused := withTopics(conn, req, isRefused)
+	if Kind(req.Key()) == Produce && code.followsAppend() {
+		if _, err := conn.Serve(refused); err != nil {
+			return nil, err
+		}
+	}
+	refusal := refusalOf(refused, code)
 	rest := withTopics(conn, req, func(name string) bool { return !isRefused(name) })
 	if topicsOf(rest).Len() == 0 {
 		return refusal, nil

@@ -54,14 +54,18 @@ func KindNamed(name string) (Kind, bool) {
 // Code is one of Kafka's error codes. 0 means no error.
 type Code int16
 
-// These are the codes that the users of this package send.
+// These are the codes that the users of this package send or tell apart.
 const (
 	UnknownServerError                 Code = -1
+	NotLeaderOrFollower                Code = 6
+	RequestTimedOut                    Code = 7
 	CoordinatorLoadInProgress          Code = 14
 	NotEnoughReplicas                  Code = 19
+	NotEnoughReplicasAfterAppend       Code = 20
 	TopicAuthorizationFailed           Code = 29
 	GroupAuthorizationFailed           Code = 30
 	TransactionalIDAuthorizationFailed Code = 53
+	UnstableOffsetCommit               Code = 88
 )
 
 // String returns Kafka's name for the code, such as "NOT_ENOUGH_REPLICAS".
@@ -108,7 +112,11 @@ type Request struct {
 
 	Records          []stream.Record // of a Produce; they have no offsets
 	IsUnacknowledged bool            // it is a Produce with acks=0
+	AwaitsReplicas   bool            // it is a Produce with acks=all
 	IsIdempotent     bool            // it is a Produce whose batches have sequence numbers
+
+	// Wanted has the offset at which a Fetch asks for each partition that it lists.
+	Wanted []Position
 
 	Offsets  []Position // of an OffsetCommit or a TxnOffsetCommit
 	IsCommit bool       // it is an EndTxn that does not abort
@@ -129,12 +137,18 @@ func describeRequest(conn Conn, clientID string, message kmsg.Request) Request {
 	switch m := message.(type) {
 	case *kmsg.ProduceRequest:
 		r.IsUnacknowledged = m.Acks == 0
+		r.AwaitsReplicas = m.Acks == -1
 		for _, t := range m.Topics {
 			for _, p := range t.Partitions {
 				r.addRecords(topicName(conn, t.Topic, t.TopicID), p.Partition, p.Records)
 			}
 		}
 	case *kmsg.FetchRequest:
+		for _, t := range m.Topics {
+			for _, p := range t.Partitions {
+				r.Wanted = append(r.Wanted, positionOf(topicName(conn, t.Topic, t.TopicID), p.Partition, p.FetchOffset))
+			}
+		}
 		if m.SessionEpoch > 0 { // it continues a session
 			for _, p := range conn.FetchSession() {
 				r.Topics = append(r.Topics, p.Topic)

@@ -93,7 +93,7 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 	var answer intercept.Answer
 	var err error
 	if kind == plan.RetriableRefusal || kind == plan.FinalRefusal {
-		answer.Code = plan.RefusalCode(kind, e.Step)
+		answer.Code = plan.RefusalCode(kind, x.Request)
 		err = x.Refuse(answer.Code, "")
 	} else if answer, err = x.Serve(); err != nil {
 		answer.Code = intercept.UnknownServerError // the connection has closed, so the effect is not known

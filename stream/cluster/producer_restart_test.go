@@ -46,7 +46,7 @@ func (r restart) imitate(ctx context.Context, t *testing.T, b *farBroker) {
 	}
 	if r.written < 5 {
 		isLate := func(request streamtest.Request) bool { return !isOver.Load() && number(request) >= r.written }
-		b.Refuse(t, streamtest.Match{Kind: "Produce", If: isLate}, "REQUEST_TIMED_OUT")
+		b.Refuse(t, streamtest.Match{Kind: "Produce", If: isLate}, "NOT_LEADER_OR_FOLLOWER")
 	}
 	isForgotten := func(request streamtest.Request) bool { return isOver.Load() && number(request) < r.written-1 }
 	b.Refuse(t, streamtest.Match{Kind: "Produce", If: isForgotten}, "OUT_OF_ORDER_SEQUENCE_NUMBER")

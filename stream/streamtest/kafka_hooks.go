@@ -58,7 +58,9 @@ type Hook struct {
 	// disturb handles a request. It is nil for a hook that only watches.
 	disturb func(x *intercept.Exchange) error
 	delays  bool
-	removed chan struct{}
+	// needsAcksAll says that the hook passes over a Produce with other acks.
+	needsAcksAll bool
+	removed      chan struct{}
 
 	// set.mu guards these.
 	skipped  int
@@ -76,14 +78,22 @@ func (k *KafkaBroker) Watch(t testing.TB, m Match) *Hook {
 // retry "NOT_ENOUGH_REPLICAS", for example, and give up at "TOPIC_AUTHORIZATION_FAILED".
 //
 // A refused request has no effect. If m has a Topic, the other topics of a Produce, a Fetch, a Metadata, a ListOffsets or a commit are
-// served. A Produce with acks=0 has no response, so its connection is closed, as on Kafka.
+// served. A Produce is refused as on Kafka:
+//
+//   - "REQUEST_TIMED_OUT" and "NOT_ENOUGH_REPLICAS_AFTER_APPEND" come after the batch is stored. So the retry of a producer that is not
+//     idempotent makes a duplicate.
+//   - "NOT_ENOUGH_REPLICAS" and "NOT_ENOUGH_REPLICAS_AFTER_APPEND" apply only to requests with acks=all. Any producer can get
+//     "NOT_LEADER_OR_FOLLOWER", and retries it.
+//   - With acks=0 there is no response, so the connection is closed.
 func (k *KafkaBroker) Refuse(t testing.TB, m Match, code string) *Hook {
 	t.Helper()
 	refusal, ok := intercept.CodeNamed(code)
 	if !ok {
 		t.Fatalf("streamtest: Kafka has no error named %q; its names are like NOT_ENOUGH_REPLICAS", code)
 	}
-	return k.addHook(t, m, &Hook{disturb: func(x *intercept.Exchange) error {
+	kind, _ := intercept.KindNamed(m.Kind) // addHook checks it
+	needsAcksAll := kind == intercept.Produce && refusal.NeedsAcksAll()
+	return k.addHook(t, m, &Hook{needsAcksAll: needsAcksAll, disturb: func(x *intercept.Exchange) error {
 		if err := x.Refuse(refusal, m.Topic); err != nil {
 			return err
 		}
@@ -162,6 +172,9 @@ func (h *Hook) subject() string {
 	}
 	if h.match.Group != "" {
 		text += fmt.Sprintf(" of group %q", h.match.Group)
+	}
+	if h.needsAcksAll {
+		text += " with acks=all"
 	}
 	return text
 }
@@ -243,7 +256,7 @@ func (hs *hooks) Intercept(x *intercept.Exchange) error {
 	var disturber *Hook
 	for _, h := range active {
 		isTooLate := h.disturb != nil && disturber != nil
-		if isTooLate || !h.fits(x.Kind, request) || !h.take(request) {
+		if isTooLate || !h.fits(x, request) || !h.take(request) {
 			continue
 		}
 		if h.disturb != nil {
@@ -276,9 +289,10 @@ func requestOf(x *intercept.Exchange) Request {
 }
 
 // fits reports whether a request is one that the hook's Match describes. It calls the test's code, so no lock is held.
-func (h *Hook) fits(kind intercept.Kind, r Request) bool {
+func (h *Hook) fits(x *intercept.Exchange, r Request) bool {
 	m := &h.match
-	return kind == h.kind &&
+	return x.Kind == h.kind &&
+		(!h.needsAcksAll || x.AwaitsReplicas) &&
 		(m.Topic == "" || slices.Contains(r.Topics, m.Topic)) &&
 		(m.Group == "" || slices.Contains(r.Groups, m.Group)) &&
 		(m.If == nil || m.If(r))

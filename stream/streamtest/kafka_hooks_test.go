@@ -126,6 +126,31 @@ func TestRefuse(t *testing.T) {
 	})
 }
 
+// Kafka gives two errors after it has stored the batch, so only an idempotent producer's retry makes no duplicate.
+func TestRefusalAfterTheAppend(t *testing.T) {
+	for _, code := range []string{"REQUEST_TIMED_OUT", "NOT_ENOUGH_REPLICAS_AFTER_APPEND"} {
+		withKafka(t, func(f kafkaFixture) {
+			f.Refuse(f, once(produceToOut), code)
+			kit.Check(f, f.produce(f.client(), "a"))
+			f.Refuse(f, once(produceToOut), code)
+			kit.Check(f, f.produce(f.client(kgo.DisableIdempotentWrite()), "b"))
+			f.holds("out", "a", "b", "b")
+		})
+	}
+}
+
+func TestOnlyAcksAllLacksReplicas(t *testing.T) {
+	for _, code := range []string{"NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND"} {
+		withKafka(t, func(f kafkaFixture) {
+			hook := f.Refuse(f, once(produceToOut), code)
+			kit.Check(f, f.produce(f.client(kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck())), "a"))
+			kit.Eq(f, "refusals with acks=1", hook.Count(), 0)
+			kit.Check(f, f.produce(f.client(), "b"))
+			kit.Eq(f, "refusals with acks=all", hook.Count(), 1)
+		})
+	}
+}
+
 func TestRefuseACommit(t *testing.T) {
 	withKafka(t, func(f kafkaFixture) {
 		streamtest.Produce(f, f.Engine, "in", "a")
@@ -188,7 +213,7 @@ func TestLose(t *testing.T) {
 func TestRefusalWithoutAcksClosesTheConnection(t *testing.T) {
 	withKafka(t, func(f kafkaFixture) {
 		conn := kit.Must(f.Dial(f.Context(), "tcp", f.Addr))(f)
-		f.Refuse(f, streamtest.Match{Kind: "Produce"}, "NOT_ENOUGH_REPLICAS")
+		f.Refuse(f, streamtest.Match{Kind: "Produce"}, "NOT_LEADER_OR_FOLLOWER")
 		kit.Must(conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, &kmsg.ProduceRequest{Version: 7}, 1)))(f)
 		kit.Check(f, conn.SetReadDeadline(time.Now().Add(time.Second)))
 		kit.Eq(f, "error", errorOf(conn.Read(make([]byte, 1))).Error(), "EOF")

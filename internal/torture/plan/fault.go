@@ -92,10 +92,13 @@ var kindsAt = map[Step][]Kind{
 }
 
 // RefusalCode returns the error with which a refusal of this kind answers a request.
-func RefusalCode(kind Kind, step Step) intercept.Code {
+func RefusalCode(kind Kind, request intercept.Request) intercept.Code {
+	step := StepOf(request.Kind)
 	switch {
-	case kind == RetriableRefusal && step == Produce:
+	case kind == RetriableRefusal && request.AwaitsReplicas:
 		return intercept.NotEnoughReplicas
+	case kind == RetriableRefusal && step == Produce:
+		return intercept.NotLeaderOrFollower
 	case kind == RetriableRefusal:
 		return intercept.CoordinatorLoadInProgress
 	case step == Produce:
