@@ -86,9 +86,13 @@ type verdictCase struct {
 func (c verdictCase) judge() *verdict.Finding {
 	c.rules.Spell = func(s verdict.Setting, _ ...string) string { return fmt.Sprint("setting ", s) }
 	instance := 1
+	var step plan.Step
 	for i, e := range c.events {
 		if e.Remark == restart().Remark {
 			instance++
+		}
+		if e.IsFault {
+			step = e.Step
 		}
 		e.Index, e.Instance = i, cmp.Or(e.Instance, instance)
 	}
@@ -101,7 +105,7 @@ func (c verdictCase) judge() *verdict.Finding {
 		c.clean(&clean)
 	}
 	run := verdict.Run{
-		Fault: plan.Fault{Kind: c.kind}, Events: c.events, Output: verdict.NewOutput(recordsOf(c.output), c.rules.Ignore),
+		Fault: plan.Fault{Kind: c.kind, Series: plan.Series{Step: step}}, Events: c.events, Output: verdict.NewOutput(recordsOf(c.output), c.rules.Ignore),
 		HasCommitted: c.ending == verdict.EndFinished, Ending: c.ending, CheckErr: c.check,
 	}
 	return verdict.Judge(&c.rules, &clean, &run)

@@ -25,7 +25,10 @@ type link struct {
 func (l *link) relay(ctx context.Context) {
 	var directions sync.WaitGroup
 	directions.Go(func() { l.pump(ctx, l.service, l.target, l.passesRequest) })
-	directions.Go(func() { l.pump(ctx, l.target, l.service, l.passesAnswer) })
+	directions.Go(func() {
+		l.pump(ctx, l.target, l.service, l.passesAnswer)
+		l.endExchange(false) // the service may keep its side open for long
+	})
 	stop := context.AfterFunc(ctx, func() {
 		reset(l.service)
 		_ = l.target.Close() // it may be closed already
