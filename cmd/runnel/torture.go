@@ -33,6 +33,7 @@ Only committed keys and values count, without their order. The first finding end
 
 Faults, at requests that produce, commit offsets or end a transaction:
   crash-before, crash-after   the service is killed before the request has an effect, or before its response
+  deploy                      the service gets SIGTERM before the response, and is killed after --grace-time
   lost-response               the connection closes in place of the response
   stall                       the request waits for longer than an automatic commit, and the service is killed
   retriable-refusal           an error that clients retry, such as NOT_ENOUGH_REPLICAS
@@ -44,6 +45,11 @@ Faults, at requests that produce, commit offsets or end a transaction:
 A service that is killed or exits is started again, with another port. A kill takes its child processes too, but
 not a daemon or a container. Its group starts at offset 0, whatever auto.offset.reset says. The broker accepts PLAIN
 and OAUTHBEARER with any credentials, and has no TLS.
+
+A deploy signals the process group, and serves the service until its processes have exited and closed their output.
+It also comes at each exchange with a dependency, and in the first 100 ms after the first input. Windows has no
+SIGTERM, so deploys are left out there. An open transaction of an instance that has ended is aborted once its
+successor has come to rest.
 
 Each run has a scratch directory that outlives its crashes: $RUNNEL_TORTURE_DIR, or {dir} in the arguments. Keep all
 state of the service there. $RUNNEL_TORTURE_SLOT is 2 in a second instance, and otherwise 1.
@@ -128,6 +134,7 @@ func tortureCommand(a *app) *cobra.Command {
 	numberFlag(c, &f.parallel, "parallel", 1, "the `number` of runs at a time (default 1)")
 	durationFlag(c, &config.Quiet, "quiet-time", "a service that has committed is done after this `duration` of rest (default 3s)")
 	durationFlag(c, &config.Patience, "patience", "the `duration` that a service with uncommitted input may do nothing (default 1m)")
+	durationFlag(c, &config.Grace, "grace-time", "the `duration` from the SIGTERM of a deploy to the kill (default 5s)")
 	flags.BoolVar(&f.isVerbose, "verbose", false, "show what the service prints")
 	f.format.addFlags(c, "the `format` of the input files: lines, csv or json")
 	require(c, "input")
@@ -150,6 +157,13 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	if !f.secondInstance {
 		config.Without = append(config.Without, plan.SecondInstanceKinds...)
 	}
+	if !hasStopSignal {
+		if config.Only != nil && config.Only.Kind == plan.Deploy {
+			return errors.New("a deploy needs SIGTERM, which this system does not have")
+		}
+		config.Without = append(config.Without, string(plan.Deploy))
+	}
+	config.Note = func(text string) { a.out.Notef("%s", text) }
 	config.HasCheck, config.HasBefore = f.check != "", f.before != ""
 	config.Spell, config.Progress = spellFlag, a.tortureProgress()
 	config.Server.ClampReplication = true
@@ -172,6 +186,9 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	if report.Finding == nil && config.HasCheck && len(config.Dependencies) == 0 && program.passesUntouched(ctx) {
 		report.Notes = append(report.Notes, "The check also passes in an empty scratch directory, so it cannot show a lost record. "+
 			"If the service keeps its state elsewhere, the first run has satisfied the check for all others.")
+	}
+	if report.Finding == nil && !hasStopSignal {
+		report.Notes = append(report.Notes, "No deploy was tried, since this system has no SIGTERM.")
 	}
 	return a.printTortureReport(report)
 }
@@ -225,7 +242,7 @@ var settingFlags = map[verdict.Setting]string{
 	verdict.SettingInput: "--input", verdict.SettingOutput: "--output", verdict.SettingOtherTopics: "--other-topics",
 	verdict.SettingPartitions: "--partitions", verdict.SettingExactlyOnce: "--exactly-once", verdict.SettingIgnore: "--ignore",
 	verdict.SettingCheck: "--check", verdict.SettingWithout: "--without", verdict.SettingMaxRuns: "--max-runs",
-	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience",
+	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience", verdict.SettingGrace: "--grace-time",
 	verdict.SettingParallel: "--parallel", verdict.SettingBefore: "--before", verdict.SettingDependency: "--dependency",
 }
 

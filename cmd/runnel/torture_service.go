@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/torture"
 	"github.com/runnelmq/runnel/stream"
@@ -86,7 +87,7 @@ func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) error {
 	if r.isVerbose {
 		log = io.MultiWriter(log, noteWriter{r.out})
 	}
-	return r.runTree(ctx, cmd, log)
+	return r.runTree(ctx, in.Stopping, cmd, log)
 }
 
 func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {
@@ -115,7 +116,7 @@ func (r *serviceRun) runLine(ctx context.Context, line, stdin string) error {
 	cmd.Env = append(cmd.Env, dependencyEnvironment(r.dependencies)...)
 	cmd.Stdin = strings.NewReader(stdin)
 	var log tail
-	err := r.runTree(ctx, cmd, &log)
+	err := r.runTree(ctx, ctx, cmd, &log)
 	if text := log.String(); err != nil && text != "" {
 		return fmt.Errorf("%s (%w)", text, err)
 	}
@@ -142,7 +143,8 @@ func (r *serviceRun) Close() error {
 const deathTime = 5 * time.Second
 
 // runTree runs a command until it exits or ctx ends, and then kills all processes that it has started. Their output goes to log.
-func (p *serviceProgram) runTree(ctx context.Context, cmd *exec.Cmd, log io.Writer) error {
+// If stopping ends before ctx, they are told to stop, and may all take their time until ctx ends.
+func (p *serviceProgram) runTree(ctx, stopping context.Context, cmd *exec.Cmd, log io.Writer) error {
 	// With a pipe of its own, Wait would also wait for the children that have inherited it.
 	reader, writer, err := os.Pipe()
 	if err != nil {
@@ -168,7 +170,15 @@ func (p *serviceProgram) runTree(ctx context.Context, cmd *exec.Cmd, log io.Writ
 
 	kill = sync.OnceFunc(kill)
 	stop := context.AfterFunc(ctx, kill)
+	cancelSignal := context.AfterFunc(stopping, func() {
+		if ctx.Err() == nil { // a crash must not begin a graceful shutdown
+			signalTree(cmd)
+		}
+	})
 	err = cmd.Wait()
+	if !cancelSignal() { // a wrapper such as a shell dies at the signal, while the service behind it shuts down
+		_ = chans.Await(ctx, closed)
+	}
 	stop()
 	kill()
 	select {

@@ -9,9 +9,11 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -42,6 +44,13 @@ func actAsService(args []string) {
 		conn, _ := net.Dial("tcp", args[1])
 		_, _ = io.Copy(io.Discard, conn)
 		os.Exit(1)
+	case "wrapped": // it dies at a signal, as a shell does
+		child := exec.Command(os.Args[0], asServiceArgument, args[1])
+		child.Stdout = os.Stdout
+		_ = child.Run()
+		os.Exit(1)
+	case "leaves-poll", "finishes-poll", "hangs":
+		actAtSignal(mode, broker)
 	case "placeholder":
 		broker = strings.TrimPrefix(args[1], "broker=")
 	}
@@ -62,6 +71,28 @@ func actAsService(args []string) {
 		}
 	}
 	os.Exit(1)
+}
+
+// actAtSignal is a service that commits each whole poll. Its mode says what it does with the rest of one after SIGTERM.
+func actAtSignal(mode, broker string) {
+	stopping, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	ctx := context.Background()
+	c, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("in"), kgo.DisableAutoCommit())
+	for err == nil && stopping.Err() == nil {
+		records := c.PollFetches(stopping).Records()
+		for _, r := range records {
+			if err == nil && (stopping.Err() == nil || mode == "finishes-poll") {
+				err = c.ProduceSync(ctx, &kgo.Record{Topic: "out", Value: r.Value}).FirstErr()
+			}
+		}
+		if err == nil {
+			err = c.CommitRecords(ctx, records...)
+		}
+	}
+	if mode == "hangs" {
+		time.Sleep(time.Hour)
+	}
+	os.Exit(0)
 }
 
 // tortureFixture runs torture with a temporary directory of its own, which has to be empty afterwards.
@@ -110,12 +141,29 @@ func TestTorturePassesAndCountsRepeats(t *testing.T) {
 	f := newTortureFixture(t)
 	stdout, stderr, status := f.run("placeholder broker={broker}", append(quick, "--max-runs", "2")...)
 	kit.Eq(t, "exit status after "+stdout+stderr, status, 0)
-	kit.Contains(t, stdout, "has passed 2 runs", "There are 24 faults; raise --max-runs", `the Produce request with record 1 to 2 for "out"`)
+	kit.Contains(t, stdout, "has passed 2 runs", " faults; raise --max-runs", `the Produce request with record 1 to 2 for "out"`)
 	kit.Contains(t, stderr, "two runs without a fault", "faults to try: 2")
 
 	stdout, _, status = f.run("correct", append(quick, "--max-runs", "2", "--exactly-once")...)
 	kit.Eq(t, "exit status", status, 1)
 	kit.Contains(t, stdout, "the service repeats a record", `record: "tea" with the key "k" in "out"`, "--only crash-after:Produce:out:1 -- ")
+}
+
+func TestTortureDeploys(t *testing.T) {
+	kit.Slow(t)
+	f := newTortureFixture(t)
+	flags := append(quick, "--only", "deploy:Produce:out:1", "--exactly-once")
+	stdout, stderr, status := f.run("wrapped finishes-poll", flags...)
+	if !hasStopSignal {
+		kit.Contains(t, stderr, "a deploy needs SIGTERM")
+		return
+	}
+	kit.Eq(t, "exit status after "+stdout+stderr, status, 0)
+
+	stdout, _, _ = f.run("leaves-poll", flags...)
+	kit.Contains(t, stdout, `record: "milk"`, "After it was told to stop, the service committed offset 2 of in-0")
+	stdout, _, _ = f.run("hangs", append(flags, "--grace-time", "1s")...)
+	kit.Contains(t, stdout, "is killed, 1s after it was told to stop", "raise --grace-time")
 }
 
 // The scratch directory outlives a crash, and the check gets it and the output.
@@ -139,7 +187,7 @@ func TestTortureWithACheck(t *testing.T) {
 
 func TestTortureWithASecondInstance(t *testing.T) {
 	kit.LongOnly(t, "waits for heartbeats")
-	const others = "crash-before,crash-after,stall,lost-response,retriable-refusal,final-refusal,eviction"
+	const others = "crash-before,crash-after,stall,deploy,lost-response,retriable-refusal,final-refusal,eviction"
 	stdout, stderr, status := newTortureFixture(t).run("correct", append(quick, "--second-instance", "--without", others)...)
 	kit.Eq(t, "exit status after "+stderr, status, 0)
 	kit.Eq(t, "report", stdout, "the service has passed 8 runs, each with a fault\n")

@@ -23,6 +23,14 @@ func startTree(cmd *exec.Cmd) (kill func(), _ error) {
 	}, nil
 }
 
+// hasStopSignal says that signalTree works.
+const hasStopSignal = true
+
+// signalTree tells the process group of a command from startTree to stop.
+func signalTree(cmd *exec.Cmd) {
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) // the group may be gone
+}
+
 // shellCommand returns the command for a line of the shell, with dir in place of {dir}.
 func shellCommand(line, dir string) *exec.Cmd {
 	return exec.Command("/bin/sh", "-c", strings.ReplaceAll(line, "{dir}", torture.ShellWord(dir)))

@@ -42,6 +42,11 @@ func startTree(cmd *exec.Cmd) (kill func(), _ error) {
 	return kill, nil
 }
 
+// hasStopSignal is false, since Windows has no signal that services treat as they do SIGTERM. Most die at a Ctrl-Break without a shutdown.
+const hasStopSignal = false
+
+func signalTree(*exec.Cmd) {}
+
 // shellCommand returns the command for a line of the shell, with dir in place of {dir}.
 func shellCommand(line, dir string) *exec.Cmd {
 	cmd := exec.Command("cmd")

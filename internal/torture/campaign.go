@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/internal/torture/verdict"
@@ -17,6 +18,9 @@ type campaign struct {
 	rules  verdict.Rules
 	clock  clock
 	ports  ports
+
+	cleanProgress   cleanProgress
+	orphansNeedTime atomic.Bool // see orphans
 }
 
 // Run tries faults until one finds a mistake, or Config.MaxRuns have passed. An error means that there is no verdict: the configuration is

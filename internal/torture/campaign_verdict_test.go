@@ -192,6 +192,22 @@ func TestCauses(t *testing.T) {
 	changes := func(c *verdict.Clean) { c.Steps.Marks = map[plan.Series][]int64{{Step: plan.Do}: {1, 2}} }
 	for _, c := range []verdictCase{
 		{
+			name: "a whole poll at a deploy", kind: plan.Deploy, output: "a", problem: verdict.Loses, cause: "After it was told to stop",
+			events: events{fetch(), struck(produce("a", ok)), {Remark: verdict.RemarkStop}, commit(2)},
+		},
+		{
+			name: "the same with a check", rules: checked, kind: plan.Deploy, check: wrong, problem: verdict.FailsCheck,
+			events: events{fetch(), struck(&verdict.Event{Remark: verdict.RemarkStop}), commit(2)}, cause: "After it was told to stop",
+		},
+		{
+			name: "a commit before a deploy", kind: plan.Deploy, output: "a", problem: verdict.Loses, cause: "only in the service's memory",
+			events: events{fetch(), commit(2), struck(produce("a", ok)), {Remark: verdict.RemarkStop}},
+		},
+		{
+			name: "a kill after the grace time", kind: plan.Deploy, output: "a", problem: verdict.Loses, cause: "had not ended in its grace time",
+			events: events{fetch(), commit(2), struck(produce("a", ok)), {Remark: verdict.RemarkStop}, {Remark: verdict.RemarkKilled}},
+		},
+		{
 			name: "a refusal in a transaction that commits", output: "b", problem: verdict.Loses, cause: "committed a transaction without it",
 			events: events{fetch(), struck(inTxn(produce("a", refused))), inTxn(produce("b", ok)), inTxn(commit(2)), endTxn(true)},
 		},

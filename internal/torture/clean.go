@@ -110,6 +110,9 @@ func (c *campaign) problemOfClean(res *result) string {
 		return fmt.Sprintf("the service exits again and again: %v", res.lastExit)
 	case res.Ending == verdict.EndExiting:
 		return "the service exits again and again before it has committed its input"
+	case res.Ending == verdict.EndRestless && res.HasCommitted && len(res.Events) > 0:
+		return fmt.Sprintf("the service is still at work %v after it has committed its input. If it needs longer, raise %s.\n"+
+			"The last that it has done: %v", config.Patience, name(verdict.SettingPatience), res.Events[len(res.Events)-1])
 	case res.Ending == verdict.EndRestless && len(res.Events) > 0:
 		return fmt.Sprintf("the service is still at work after %v, which is %d times %s.\nThe last that it has done: %v",
 			verdict.RunLimit*config.Patience, verdict.RunLimit, name(verdict.SettingPatience), res.Events[len(res.Events)-1])
@@ -137,6 +140,10 @@ func (res *result) withClues(err error, config Config) error {
 	var clues strings.Builder
 	if advice := config.sharingAdvice(); advice != "" && res.CheckErr != nil {
 		clues.WriteString("\n" + advice)
+	}
+	if skipped := res.skipped(res.inputEnds); len(skipped) > 0 {
+		fmt.Fprintf(&clues, "\nIt has begun to read %v at its end, but the input is there before the service starts. "+
+			"Let it start at the earliest offset, or at that of a group.", skipped[0])
 	}
 	if res.evidence.Closed != nil {
 		reason := strings.ReplaceAll(res.evidence.Closed.Error(), "wire.Options.TLS is not set", "this broker has none")

@@ -20,6 +20,7 @@ const (
 	DefaultMaxRuns  = 100
 	DefaultQuiet    = 3 * time.Second
 	DefaultPatience = time.Minute
+	DefaultGrace    = 5 * time.Second
 )
 
 // Config describes a service and its test. streamtest.Service explains the fields that it shares.
@@ -48,8 +49,8 @@ type Config struct {
 	// Only, if set, is the one fault that is tried.
 	Only *plan.Fault
 
-	MaxRuns, Parallel int
-	Quiet, Patience   time.Duration
+	MaxRuns, Parallel      int
+	Quiet, Patience, Grace time.Duration
 
 	// Server has the options of the broker.
 	Server wire.Options
@@ -62,14 +63,16 @@ type Config struct {
 	// Progress, if set, is called with two zeros before the clean runs, again when the faults have been planned, and after each has been
 	// tried. The calls are not concurrent.
 	Progress func(tried, planned int)
+	// Note, if set, is told what a clean run waits for, at most every 10 s. The calls are not concurrent.
+	Note func(text string)
 }
 
 // Service is the service under test, with the state that it has in one run.
 type Service interface {
 	// Before prepares the run. It is called once, before the other methods.
 	Before(ctx context.Context) error
-	// Run runs one instance until ctx ends, which is its crash or the end of the run. It may return earlier. With a second instance, it
-	// is called concurrently.
+	// Run runs one instance until ctx ends, which is its crash or the end of the run. It may return earlier, and should do so once
+	// Instance.Stopping has ended. With a second instance, it is called concurrently.
 	Run(ctx context.Context, in *Instance) error
 	// Check judges the state and the committed output. It may be called several times, also while an instance is at rest.
 	Check(ctx context.Context, output []stream.Record) error
@@ -86,6 +89,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.Parallel = cmp.Or(c.Parallel, 1)
 	c.Quiet = cmp.Or(c.Quiet, DefaultQuiet)
 	c.Patience = cmp.Or(c.Patience, max(DefaultPatience, 3*c.Quiet))
+	c.Grace = cmp.Or(c.Grace, DefaultGrace)
 	c.Outputs = slices.Compact(slices.Sorted(slices.Values(c.Outputs)))
 	if c.IsVirtual {
 		c.Without = slices.Concat(c.Without, plan.SecondInstanceKinds)
@@ -102,7 +106,7 @@ func (c Config) withDefaults() (Config, error) {
 	refuse(len(c.Outputs) == 0 && !c.HasCheck, "%s or %s is needed, to judge a run", name(verdict.SettingOutput), name(verdict.SettingCheck))
 	refuse(c.HasCheck && (c.ExactlyOnce || len(c.Ignore) > 0), "%s replaces the comparison, so %s and %s have no effect beside it",
 		name(verdict.SettingCheck), name(verdict.SettingExactlyOnce), name(verdict.SettingIgnore))
-	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience) < 0, "a number or a duration is negative")
+	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience, c.Grace) < 0, "a number or a duration is negative")
 	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(verdict.SettingPatience), name(verdict.SettingQuiet))
 	for _, part := range c.Ignore {
 		refuse(!verdict.IsPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(verdict.SettingIgnore), part)

@@ -35,12 +35,13 @@ type supervisor struct {
 	checkedAfter  int
 	hasCheckHung  bool // as one does that needs a lock of the service
 	mayCheckEarly bool
+	uncommittedAt time.Duration // in a clean run: the last time by the clock at which some input was not committed
 }
 
 // supervise keeps an instance running until the run is over.
 func (r *run) supervise() (verdict.Ending, error) {
 	s := &supervisor{run: r, readAfter: -1, checkedAfter: -1}
-	for limit := r.clock.now() + verdict.RunLimit*r.config.Patience; r.clock.now() < limit; {
+	for limit := r.clock.now() + verdict.RunLimit*r.config.Patience + r.config.Grace; r.clock.now() < limit; {
 		if err := r.startIfDown(); err != nil {
 			return verdict.NotEnded, err
 		}
@@ -50,11 +51,17 @@ func (r *run) supervise() (verdict.Ending, error) {
 		if err := s.refreshStatus(); err != nil {
 			return verdict.NotEnded, err
 		}
-		if end := s.decide(); end != verdict.NotEnded {
-			return end, nil
+		end := s.decide()
+		if end == verdict.NotEnded && s.mayCheckEarly && s.passesEarlyCheck() {
+			end = verdict.EndPassed
 		}
-		if s.mayCheckEarly && s.passesEarlyCheck() {
-			return verdict.EndPassed, nil
+		if end == verdict.NotEnded && !r.areOrphansDue() {
+			continue
+		}
+		// An open transaction hides the records after it, and can block the service. So the run goes on after an abort.
+		hasAborted, err := r.abortOrphans()
+		if err != nil || (end != verdict.NotEnded && !hasAborted) {
+			return end, err
 		}
 	}
 	return verdict.EndRestless, nil
@@ -84,8 +91,13 @@ func (s *supervisor) decide() verdict.Ending {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mayCheckEarly = false
-	if s.phase == inFault {
+	if s.phase == inFault || s.isDeploying() {
 		return verdict.NotEnded
+	}
+	if s.baseline == nil {
+		if end := s.hopelessEnding(); end != verdict.NotEnded {
+			return end
+		}
 	}
 	if s.phase == afterFault {
 		if end := s.decideByResult(); end != verdict.NotEnded {

@@ -71,6 +71,8 @@ func (t *tap) begin() proxy.End {
 		in.strikeBefore(plan.Stall)
 		r.endStep(e)
 		return nil
+	case plan.Deploy:
+		in.deploy(e)
 	case plan.CutRequest:
 		r.endStep(e)
 		return nil
@@ -90,7 +92,7 @@ func (t *tap) noteArrival(e *verdict.Event) (kind plan.Kind) {
 		e.Mark, kind = r.countExchange(t.dependency)
 		r.trace(t.in, e)
 	}
-	if kind == "" || kind == plan.CutAnswer { // the latter fires only if there is an answer
+	if kind == "" || kind == plan.CutAnswer || kind == plan.Deploy { // these let the request pass, and fire later
 		r.traffic.waiting++
 		e.Outcome = verdict.Sent
 		return kind

@@ -10,7 +10,6 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/stream/wire"
-	"github.com/runnelmq/runnel/txn"
 )
 
 // Instance is one start of the service.
@@ -21,6 +20,8 @@ type Instance struct {
 	Dial wire.DialFunc
 	// IsSecond says that the instance has been started beside another.
 	IsSecond bool
+	// Stopping ends when a deploy tells the instance to stop, or else just after the context of Service.Run.
+	Stopping context.Context
 	// Dependencies has the address of this instance's proxy for each name.
 	Dependencies map[string]string
 
@@ -29,7 +30,8 @@ type Instance struct {
 	number int             // from 1
 	ctx    context.Context // ends at the crash
 	cancel context.CancelFunc
-	steps  sync.WaitGroup // those that have begun before the crash
+	signal context.CancelFunc // ends Stopping
+	steps  sync.WaitGroup     // those that have begun before the crash
 
 	// run.mu guards these.
 	members      map[member]bool
@@ -37,8 +39,9 @@ type Instance struct {
 	hasConnected bool
 	hasJoined    bool // it has asked to join a group
 	isPaused     bool
+	isStopping   bool          // a deploy has told it to
 	hasReturned  bool          // from Service.Run
-	isCleared    bool          // its members and transactions are gone
+	isCleared    bool          // its members are gone, and its transactions are orphans
 	clearedAt    time.Duration // by the clock
 }
 
@@ -51,6 +54,7 @@ func (in *Instance) isAlive() bool { return in.ctx.Err() == nil }
 func (r *run) start(isSecond bool) (*Instance, error) {
 	in := &Instance{IsSecond: isSecond, run: r, members: map[member]bool{}, txnIDs: map[string]bool{}}
 	in.ctx, in.cancel = context.WithCancel(r.ctx)
+	in.Stopping, in.signal = context.WithCancel(in.ctx)
 	srv, err := r.serve(in)
 	if err == nil {
 		err = in.startTaps()
@@ -98,8 +102,13 @@ func (in *Instance) live() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		in.hasReturned = true
-		if in.isAlive() {
-			in.cancel()
+		if !in.isAlive() {
+			return
+		}
+		in.cancel()
+		if in.isStopping {
+			r.noteStop(in, err)
+		} else {
 			r.noteExit(in, err)
 		}
 	}()
@@ -120,20 +129,22 @@ func (in *Instance) awaitUnacknowledged() {
 	}
 }
 
-// crash ends the instance.
-func (in *Instance) crash() {
+func (in *Instance) crash() { in.end("crashes") }
+
+// end ends the instance with a remark in the trace, unless it has ended already.
+func (in *Instance) end(remark string) {
 	r := in.run
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if in.isAlive() {
 		in.cancel()
-		r.remark(in, "crashes")
+		r.remark(in, remark)
 		r.noteDeath()
 	}
 }
 
-// clearAfterCrash waits for the end of the instance, and then does at once what Kafka does after its timeouts: it removes the instance's
-// members from their groups, and aborts its transactions.
+// clearAfterCrash waits for the end of the instance, and then does at once what Kafka does after a session timeout: it removes the
+// instance's members from their groups.
 func (in *Instance) clearAfterCrash() {
 	r := in.run
 	<-in.ctx.Done()
@@ -149,13 +160,7 @@ func (in *Instance) clearAfterCrash() {
 			r.engine.broker.Groups().Evict(group, nil)
 		}
 	}
-	for _, id := range in.ownTxnIDs() {
-		if d, err := r.engine.broker.Transactions.Txn(id); err == nil && d.State == txn.Ongoing {
-			if _, err := r.engine.broker.Transactions.InitTxn(context.Background(), txn.InitRequest{ID: id}); err != nil {
-				r.fail(fmt.Errorf("abort the transaction of a crashed instance: %w", err))
-			}
-		}
-	}
+	in.leaveTxns()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -97,6 +97,11 @@ func (r *run) noteRequest(in *Instance, request intercept.Request) {
 		r.isReading = true
 		r.noteActivity()
 	}
+	for _, p := range request.Wanted {
+		if lowest, isKnown := r.lowestWanted[p.TopicPartition]; !isKnown || p.Offset < lowest {
+			r.lowestWanted[p.TopicPartition] = p.Offset
+		}
+	}
 	if joins(request) {
 		in.hasJoined, r.counter.JoinsGroup = true, true
 	}
@@ -156,6 +161,9 @@ func (r *run) noteOutcome(in *Instance, e *verdict.Event, answer intercept.Answe
 	}
 	if e.Step != "" {
 		r.changes++
+	}
+	if in.isAlive() {
+		r.orphans.noteAnswer(e.Request, answer.Code)
 	}
 
 	if joins(e.Request) {

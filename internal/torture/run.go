@@ -45,6 +45,7 @@ type run struct {
 	misfire error     // why a fault that has begun does not count
 
 	instances   []*Instance
+	orphans     orphans
 	exitsInARow int // since the last new commit
 	lastExit    error
 	// isReading says that an instance has fetched since the last crash. Until then, a rest only means that the service is starting.
@@ -59,6 +60,7 @@ type run struct {
 // observations are what a run notes for the campaign, beside its events and steps.
 type observations struct {
 	delivered    map[stream.TopicPartition]int64 // the offset after the last record that a Fetch has got
+	lowestWanted map[stream.TopicPartition]int64 // the lowest offset that a Fetch has asked for
 	group        string                          // that reads the input; "" while it is not known
 	groups       []string                        // all that the service has used
 	hasConnected bool                            // some instance has sent a request
@@ -95,15 +97,27 @@ type result struct {
 	evidence  witness.Evidence
 	// isLeaking says that an instance has not returned although its context has ended.
 	isLeaking bool
+	// wasHasty says that the run has aborted a transaction which the service then wanted to commit.
+	wasHasty bool
 }
 
 // execute makes one run. Without a baseline and a fault, it is a clean run.
-func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) (_ *result, err error) {
+func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) (*result, error) {
+	res, err := c.executeOnce(ctx, b, fault)
+	if err == nil && res.wasHasty { // the next run is patient
+		return c.executeOnce(ctx, b, fault)
+	}
+	return res, err
+}
+
+func (c *campaign) executeOnce(ctx context.Context, b *baseline, fault *plan.Fault) (_ *result, err error) {
 	r := &run{
 		config: &c.config, clock: &c.clock, ports: &c.ports, baseline: b, fault: fault, preparing: make(chans.Mutex, 1),
 		observations: observations{delivered: map[stream.TopicPartition]int64{}, group: c.config.Group}, counter: plan.NewCounter(),
 	}
 	r.traffic = newTraffic()
+	r.lowestWanted = map[stream.TopicPartition]int64{}
+	r.orphans = orphans{needsTime: &c.orphansNeedTime, isPatient: c.orphansNeedTime.Load()}
 	if b != nil {
 		r.counter.Unacknowledged = slices.Clone(b.Steps.Unacknowledged)
 	}
@@ -123,10 +137,16 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) 
 		return nil, err
 	}
 	r.began, r.lastActive = time.Now(), c.clock.now()
+	if b == nil {
+		defer c.cleanProgress.watch(r)()
+	}
 	end, err := r.supervise()
 	r.countExchanges()
 	isLeaking := !r.stop()
 	if err != nil {
+		return nil, err
+	}
+	if _, err := r.abortOrphans(); err != nil {
 		return nil, err
 	}
 	return r.conclude(end, isLeaking)
@@ -215,7 +235,7 @@ func (r *run) conclude(end verdict.Ending, isLeaking bool) (*result, error) {
 		hasFired: r.phase != beforeFault && r.misfire == nil, misfire: r.misfire, lastExit: r.lastExit,
 		inputEnds: r.engine.inputEnds, evidence: r.engine.broker.Injection.Witness.Evidence(), isLeaking: isLeaking,
 	}
-	res.Log = r.service.Log()
+	res.Log, res.wasHasty = r.service.Log(), r.orphans.wasHasty
 	if r.fault != nil {
 		res.Fault = *r.fault
 	}

@@ -101,6 +101,9 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 	if !in.strikeAfter(kind, e, answer) || err != nil {
 		return cmp.Or(err, intercept.ErrDisconnect)
 	}
+	if len(answer.Delivered) > 0 {
+		in.deployInPoll()
+	}
 	x.Send()
 	return nil
 }
@@ -151,8 +154,11 @@ func (in *Instance) strikeBefore(kind plan.Kind) bool {
 
 // strikeAfter does what a fault does after its step, and notes the outcome. It reports whether the service gets the response.
 func (in *Instance) strikeAfter(kind plan.Kind, e *verdict.Event, answer intercept.Answer) bool {
-	if kind == plan.CrashAfter {
+	switch kind {
+	case plan.CrashAfter:
 		in.crash()
+	case plan.Deploy:
+		in.deploy(e)
 	}
 	isAnswered := in.isAlive() && kind != plan.LostResponse
 	in.run.noteOutcome(in, e, answer, isAnswered)

@@ -76,10 +76,13 @@ type Service struct {
 	// Quiet is how long a service that has committed all input must write nothing to count as finished. Default: 3 s.
 	Quiet time.Duration
 	// Patience is how long a service that has not committed all input may do nothing, also at its start. No run takes more than ten times
-	// as long. Default: one minute, or three times Quiet if that is more.
-	//
-	// Both durations pass more slowly while the machine is busy, as far as this process can tell.
+	// as long, and one without a fault fails if the service still writes that long after it has committed all input. Default: one minute,
+	// or three times Quiet if that is more.
 	Patience time.Duration
+	// Grace is how long Run may take to return at FaultDeploy. Default: 5 s.
+	//
+	// The three durations pass more slowly while the machine is busy, as far as this process can tell.
+	Grace time.Duration
 }
 
 // Fault is a kind of fault that TortureService tries. It comes at a request that produces, commits offsets or ends a transaction, or at a
@@ -91,11 +94,16 @@ const (
 	FaultCrashBefore Fault = "crash-before"
 	// FaultCrashAfter crashes the service after the request has had its effect, and before the response.
 	FaultCrashAfter Fault = "crash-after"
+	// FaultDeploy ends the context of Service.Run before the response. The broker, State.Do and the dependencies serve the instance until
+	// Run has returned, and it crashes if that takes longer than Service.Grace. Run is then called again. A deploy also comes at each
+	// exchange, and at four moments in the first 100 ms after the first input, when the service may be between the records of a poll.
+	FaultDeploy Fault = "deploy"
 	// FaultLostResponse closes the connection in place of the response. State.Do makes its change, and returns an error.
 	FaultLostResponse Fault = "lost-response"
 	// FaultStall holds the request for longer than the interval of automatic commits, and then crashes the service.
 	FaultStall Fault = "stall"
-	// FaultRetriableRefusal answers with an error that clients retry, such as NOT_ENOUGH_REPLICAS.
+	// FaultRetriableRefusal answers with an error that clients retry: at a Produce NOT_ENOUGH_REPLICAS, or without acks=all
+	// NOT_LEADER_OR_FOLLOWER.
 	FaultRetriableRefusal Fault = "retriable-refusal"
 	// FaultFinalRefusal answers with an error that clients pass on to the service, such as TOPIC_AUTHORIZATION_FAILED. State.Do
 	// returns an error, and makes no change.
@@ -132,7 +140,11 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 // That command names its fault in an environment variable, so give each call of TortureService a test or a subtest of its own.
 //
 // A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
-// graceful shutdown has no effect. Its members and transactions end at once, and Run is called again with another address.
+// graceful shutdown has no effect. Its members leave their groups at once, and Run is called again with another address. Its open
+// transaction stays, so that the successor can commit it, until that has been at rest for Service.Quiet. A successor that waits for the
+// transaction's offsets, or commits a transaction of its own, needs under a second of rest.
+//
+// A run without a fault that lasts over 10 s logs what it waits for.
 //
 // Of the options, WithUser and WithTLS apply. In a testing/synctest bubble there is no port, so the clients have to connect through
 // DialService. Waiting then costs nothing, but FaultRebalance and FaultZombie are left out. franz-go and kafka-go work there, and sarama
@@ -155,6 +167,8 @@ func TortureService(t testing.TB, s Service, opts ...Option) {
 		ownBubbles.add(t)
 	}
 
+	config.Note = func(text string) { t.Logf("TortureService: %s", text) }
+
 	report, err := torture.Run(t.Context(), config)
 	if err != nil {
 		t.Fatalf("TortureService: %v", err)
@@ -175,7 +189,7 @@ func (s Service) config() torture.Config {
 		NewService: func() (torture.Service, error) { return &serviceRun{Service: s}, nil },
 		Outputs:    s.Output, OtherTopics: s.OtherTopics, Partitions: s.Partitions, Group: s.Group,
 		ExactlyOnce: s.ExactlyOnce, Ignore: s.Ignore, HasCheck: s.Check != nil,
-		MaxRuns: s.MaxRuns, Parallel: cmp.Or(s.Parallel, defaultParallel), Quiet: s.Quiet, Patience: s.Patience,
+		MaxRuns: s.MaxRuns, Parallel: cmp.Or(s.Parallel, defaultParallel), Quiet: s.Quiet, Patience: s.Patience, Grace: s.Grace,
 		IsVirtual: inVirtualTime(), Spell: spellField,
 		Dependencies: s.Dependencies, HasBefore: s.Before != nil,
 	}
@@ -201,7 +215,7 @@ var fieldNames = map[verdict.Setting]string{
 	verdict.SettingInput: "Input", verdict.SettingOutput: "Output", verdict.SettingOtherTopics: "OtherTopics",
 	verdict.SettingPartitions: "Partitions", verdict.SettingExactlyOnce: "ExactlyOnce", verdict.SettingIgnore: "Ignore",
 	verdict.SettingCheck: "Check", verdict.SettingWithout: "Without", verdict.SettingMaxRuns: "MaxRuns",
-	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience",
+	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience", verdict.SettingGrace: "Grace",
 	verdict.SettingParallel: "Parallel", verdict.SettingBefore: "Before", verdict.SettingDependency: "Dependencies",
 }
 
@@ -233,9 +247,9 @@ type serviceCall struct {
 	instance *torture.Instance // nil outside of Service.Run
 }
 
-func (r *serviceRun) Run(ctx context.Context, in *torture.Instance) (err error) {
+func (r *serviceRun) Run(_ context.Context, in *torture.Instance) (err error) {
 	defer catchPanic(&err)
-	return r.Service.Run(context.WithValue(ctx, serviceKey{}, serviceCall{r, in}), in.Addr)
+	return r.Service.Run(context.WithValue(in.Stopping, serviceKey{}, serviceCall{r, in}), in.Addr)
 }
 
 func (r *serviceRun) Check(ctx context.Context, output []stream.Record) error {

@@ -1,10 +1,22 @@
 package streamtest_test
 
 import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -12,4 +24,297 @@ import (
 func TestRetriableRefusalWithLeaderAcks(t *testing.T) {
 	s := serviceOf(ignoresErrors, kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
 	fails(t, only(s, streamtest.FaultRetriableRefusal), "refused with NOT_LEADER_")
+}
+
+// transactional returns a service with a new transactional id for each start.
+func transactional(opts ...kgo.Opt) streamtest.Service {
+	s := exactlyOnce(serviceOf(nil))
+	s.Run = func(ctx context.Context, addr string) error {
+		session, err := kgo.NewGroupTransactSession(append(opts, kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)),
+			kgo.ConsumerGroup("g"), kgo.ConsumeTopics("in"), kgo.DefaultProduceTopic("out"), kgo.TransactionalID(rand.Text()),
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
+		if err != nil {
+			return err
+		}
+		defer session.Close()
+		for ctx.Err() == nil && err == nil {
+			for _, r := range session.PollRecords(ctx, 1).Records() {
+				if err := errors.Join(session.Begin(), write(ctx, session.Client(), string(r.Value))); err != nil {
+					return err
+				}
+				_, err = session.End(ctx, kgo.TryCommit)
+			}
+		}
+		return err
+	}
+	return s
+}
+
+// The successor of a crashed instance does not wait long for its open transaction, with or without offsets in that.
+func TestOpenTransactionCostsLittleTime(t *testing.T) {
+	onOneThread(t)
+	for _, fault := range []string{"crash-after:Produce:out:2", "crash-before:EndTxn::3"} {
+		t.Setenv("RUNNEL_SERVICE_FAULT", fault)
+		synctest.Test(t, func(t *testing.T) {
+			s := transactional()
+			s.Quiet = 20 * time.Second
+			began := time.Now()
+			kit.Contains(t, trapReport(t, s), "has passed 1 run")
+			if took := time.Since(began) - s.Quiet; took > 4*time.Second {
+				t.Errorf("the run with %s takes %v", fault, took)
+			}
+		})
+	}
+}
+
+// twoPhaseSink works as the sink of Flink does. It stores each open transaction in a checkpoint, and then commits it. After a start it
+// commits that of the last checkpoint, beside its consumer and after a delay.
+func twoPhaseSink(delay time.Duration) streamtest.Service {
+	type checkpoint struct {
+		next int64
+		end  *kmsg.EndTxnRequest
+	}
+	var stored streamtest.State[checkpoint]
+	s := exactlyOnce(serviceOf(nil))
+	s.Run = func(ctx context.Context, addr string) error {
+		connect := func(opts ...kgo.Opt) *kgo.Client { // the options are valid
+			c, _ := kgo.NewClient(append(opts, kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), kgo.DefaultProduceTopic("out"))...)
+			return c
+		}
+		var last checkpoint
+		_ = stored.View(ctx, func(c *checkpoint) { last = *c })
+		recovered := make(chan struct{})
+		go func() {
+			defer close(recovered)
+			if last.end != nil && kit.Pause(ctx, delay) {
+				c := connect()
+				defer c.Close()
+				_, _ = new(*last.end).RequestWith(ctx, c) // Flink only logs a transaction that is gone
+			}
+		}()
+		return serviceOf(func(ctx context.Context, consumer *kgo.Client, records []*kgo.Record) error {
+			<-recovered
+			if r := records[0]; r.Offset >= last.next {
+				end := kmsg.EndTxnRequest{TransactionalID: rand.Text(), Commit: true}
+				c := connect(kgo.TransactionalID(end.TransactionalID))
+				defer c.Close()
+				err := errors.Join(c.BeginTransaction(), write(ctx, c, string(r.Value)))
+				if err == nil {
+					end.ProducerID, end.ProducerEpoch, err = c.ProducerID(ctx)
+				}
+				if err == nil {
+					err = stored.Do(ctx, func(c *checkpoint) { *c = checkpoint{r.Offset + 1, new(end)} })
+				}
+				if err != nil {
+					return err
+				}
+				resp, err := new(end).RequestWith(ctx, c)
+				if err != nil || resp.ErrorCode != 0 {
+					return errors.Join(err, kerr.UnknownServerError)
+				}
+			}
+			return consumer.CommitRecords(ctx, records...)
+		}).Run(ctx, addr)
+	}
+	return s
+}
+
+// The transaction of a crashed instance stays open for its successor.
+func TestSinkThatCommitsAfterItsRestart(t *testing.T) {
+	kit.Contains(t, reportOn(t, twoPhaseSink(time.Second)), "TortureService: the service has passed")
+	kit.Contains(t, reportOn(t, only(twoPhaseSink(8*time.Second), streamtest.FaultCrashBefore)), "TortureService: the service has passed")
+}
+
+// An open transaction hides the records after it, so it is aborted before the verdict.
+func TestOpenTransactionHidesNoRepeat(t *testing.T) {
+	s := exactlyOnce(serviceOf(nil))
+	s.Run = func(ctx context.Context, addr string) error {
+		var pending []*kgo.Record
+		return serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+			pending = append(pending, records...)
+			err := errors.Join(c.BeginTransaction(), write(ctx, c, string(records[0].Value)))
+			if err == nil {
+				err = c.EndTransaction(ctx, kgo.TryCommit)
+			}
+			if err != nil || records[0].Offset < 2 {
+				return err
+			}
+			return c.CommitRecords(ctx, pending...)
+		}, kgo.TransactionalID(rand.Text())).Run(ctx, addr)
+	}
+	t.Setenv("RUNNEL_SERVICE_FAULT", "crash-after:Produce:out:3")
+	fails(t, s, `repeats a record record: "a"`)
+}
+
+// withWholePolls returns a service whose handler gets all three records at once. The handler's context outlives that of the
+// service, and isStopping says whether the latter has ended.
+func withWholePolls(handle func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error) streamtest.Service {
+	s := serviceOf(nil)
+	s.Run = func(ctx context.Context, addr string) error {
+		return serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+			records = append(records, c.PollFetches(nil).Records()...) // nil takes what is buffered
+			graceful, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+			defer cancel()
+			return handle(graceful, c, records, func() bool { return ctx.Err() != nil })
+		}).Run(ctx, addr)
+	}
+	return only(s, streamtest.FaultDeploy)
+}
+
+// leavesItsPoll stops between two records. It then commits those that it has handled if isCorrect, and otherwise all.
+func leavesItsPoll(isCorrect bool, handle func(ctx context.Context, c *kgo.Client, value string) error) streamtest.Service {
+	return withWholePolls(func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error {
+		done := 0
+		for ; done < len(records) && !isStopping(); done++ {
+			if err := handle(ctx, c, string(records[done].Value)); err != nil {
+				return err
+			}
+		}
+		if isCorrect {
+			records = records[:done]
+		}
+		return errors.Join(c.Flush(ctx), c.CommitRecords(ctx, records...))
+	})
+}
+
+const commitsAtTheStop = "After it was told to stop, the service committed offset 3 of in-0"
+
+func TestDeploy(t *testing.T) {
+	passes(t, exactlyOnce(leavesItsPoll(true, write)), 3+1+4)
+	fails(t, leavesItsPoll(false, write), `loses a record`, "fault: a deploy at", "instance 1 is told to stop", "instance 1 ends", commitsAtTheStop)
+
+	// This one ends with its context, in the middle of any request.
+	passes(t, only(serviceOf(copies), streamtest.FaultDeploy), 3+3+4)
+	kit.Contains(t, reportOn(t, only(transactional(), streamtest.FaultDeploy)), "TortureService: the service has passed")
+}
+
+// A service may send no request between the records of a poll.
+func TestDeployBetweenRequests(t *testing.T) {
+	collects := func(isCorrect bool) streamtest.Service {
+		return withWholePolls(func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error {
+			var batch []*kgo.Record
+			for len(batch) < len(records) && !isStopping() {
+				time.Sleep(5 * time.Millisecond)
+				batch = append(batch, kgo.SliceRecord(records[len(batch)].Value))
+			}
+			if err := c.ProduceSync(ctx, batch...).FirstErr(); err != nil {
+				return err
+			}
+			if isCorrect {
+				records = records[:len(batch)]
+			}
+			return c.CommitRecords(ctx, records...)
+		})
+	}
+	kit.Contains(t, reportOn(t, collects(true)), "TortureService: the service has passed")
+	fails(t, collects(false), "fault: a deploy at millisecond 3 after the first input", commitsAtTheStop, "deploy:Poll::3")
+}
+
+// State.Do works until the service has ended.
+func TestDeployWithState(t *testing.T) {
+	var rows streamtest.State[[]string]
+	insert := func(ctx context.Context, _ *kgo.Client, value string) error {
+		return rows.Do(ctx, func(rows *[]string) { *rows = append(*rows, value) })
+	}
+	checked := func(s streamtest.Service) streamtest.Service {
+		s.Output = nil
+		s.Check = func(ctx context.Context, _ []stream.Record) (err error) {
+			_ = rows.View(ctx, func(rows *[]string) {
+				if !slices.Equal(*rows, []string{"a", "b", "c"}) {
+					err = fmt.Errorf("the rows are %s", strings.Join(*rows, ""))
+				}
+			})
+			return err
+		}
+		return s
+	}
+	fails(t, checked(leavesItsPoll(false, insert)), "check: the rows are a ", commitsAtTheStop)
+
+	// This one commits first, so it has to finish its record with a context that has ended.
+	passes(t, checked(only(serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		if err := c.CommitRecords(context.WithoutCancel(ctx), records...); err != nil {
+			return err
+		}
+		time.Sleep(time.Second)
+		return insert(ctx, c, string(records[0].Value))
+	}), streamtest.FaultDeploy)), 3+3+4)
+}
+
+func TestDeployKillsAfterTheGraceTime(t *testing.T) {
+	s := withWholePolls(func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error {
+		err := c.CommitRecords(ctx, records...)
+		if isStopping() {
+			time.Sleep(20 * time.Second)
+		}
+		for _, r := range records {
+			err = errors.Join(err, write(ctx, c, string(r.Value)))
+		}
+		return err
+	})
+	fails(t, s, "loses a record", "instance 1 is killed, 5s after it was told to stop", "raise Service.Grace")
+	s.Grace = 30 * time.Second
+	passes(t, s, 3+1+4)
+}
+
+// progressTrap also keeps the notes before the report.
+type progressTrap struct {
+	*reportTrap
+	notes []string
+}
+
+func (p *progressTrap) Logf(format string, args ...any) {
+	p.notes = append(p.notes, fmt.Sprintf(format, args...))
+}
+
+// A clean run says what it waits for, and one that cannot end says why within Patience.
+func TestCleanRunsExplainThemselves(t *testing.T) {
+	withoutGroup := func(start kgo.Offset) streamtest.Service {
+		s := only(serviceOf(nil), streamtest.FaultCrashBefore)
+		s.Run = func(ctx context.Context, addr string) error {
+			c, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), kgo.ConsumeTopics("in"),
+				kgo.ConsumeResetOffset(start), kgo.DefaultProduceTopic("out"))
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			for ctx.Err() == nil {
+				c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { _ = write(ctx, c, string(r.Value)) })
+			}
+			return nil
+		}
+		return s
+	}
+	ticks := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		err := copies(ctx, c, records)
+		for records[0].Offset == 2 && kit.Pause(ctx, time.Second) {
+			_ = write(ctx, c, "tick")
+		}
+		return err
+	})
+	onOneThread(t)
+	for _, c := range []struct {
+		service      streamtest.Service
+		note, report string
+		limit        time.Duration
+	}{
+		{withoutGroup(kgo.NewOffset().AtEnd()), "", "It has begun to read in-0 at its end", 12 * time.Second},
+		{withoutGroup(kgo.NewOffset().AtStart()), "no group commits it. So the run ends after 1m0s of rest", "", 70 * time.Second},
+		{ticks, "has committed its input, and is still at work", `still at work 1m0s after it has committed its input`, 65 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			trap := &progressTrap{reportTrap: &reportTrap{TB: t}}
+			began := time.Now()
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				streamtest.TortureService(trap, c.service)
+			}()
+			<-done
+			kit.Contains(t, strings.Join(trap.notes, "\n"), c.note)
+			kit.Contains(t, trap.report, c.report)
+			if took := time.Since(began); took > c.limit {
+				t.Errorf("%q has taken %v", trap.report, took)
+			}
+		})
+	}
 }

@@ -138,8 +138,8 @@ func fails(t *testing.T, s streamtest.Service, parts ...string) {
 	kit.Contains(t, reportOn(t, s), append(parts, "failed: ")...)
 }
 
-// In virtual time there are three Produce requests with seven faults each, and three commits with five.
-const faultsOfCopies = 3*7 + 3*5
+// In virtual time there are three Produce requests with eight faults each, three commits with six, and four deploys in the poll.
+const faultsOfCopies = 3*8 + 3*6 + 4
 
 func TestServicePassesAllFaults(t *testing.T) {
 	s := serviceOf(copies)
@@ -239,27 +239,9 @@ func TestServiceWithASecondInstance(t *testing.T) {
 // A successor waits neither for the session nor for the transaction of a crashed instance, although it has another transactional id.
 func TestServiceWithTransactions(t *testing.T) {
 	for name, protocol := range groupProtocols {
-		s := serviceOf(nil)
-		s.ExactlyOnce, s.Patience = true, 15*time.Second // the timeouts are 45 s and 40 s
-		s.Partitions, s.MaxRuns = 2, kit.Size(19, 100)
-		s.Run = func(ctx context.Context, addr string) error {
-			session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), protocol,
-				kgo.ConsumerGroup("g"), kgo.ConsumeTopics("in"), kgo.DefaultProduceTopic("out"), kgo.TransactionalID(rand.Text()),
-				kgo.FetchIsolationLevel(kgo.ReadCommitted()))
-			if err != nil {
-				return err
-			}
-			defer session.Close()
-			for ctx.Err() == nil && err == nil {
-				for _, r := range session.PollRecords(ctx, 1).Records() {
-					if err := errors.Join(session.Begin(), write(ctx, session.Client(), string(r.Value))); err != nil {
-						return err
-					}
-					_, err = session.End(ctx, kgo.TryCommit)
-				}
-			}
-			return err
-		}
+		s := transactional(protocol)
+		s.Patience = 15 * time.Second // the timeouts are 45 s and 40 s
+		s.Partitions, s.MaxRuns = 2, kit.Size(23, 100)
 		t.Run(name, func(t *testing.T) { kit.Contains(t, reportOn(t, s), "TortureService: the service has passed") })
 	}
 }
@@ -289,7 +271,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	t.Run("acks=0", func(t *testing.T) {
 		s := serviceOf(copies, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
 		s.Without = []streamtest.Fault{streamtest.FaultStall, streamtest.FaultRetriableRefusal, streamtest.FaultFinalRefusal}
-		passes(t, s, 3*4)
+		passes(t, s, 3*5+4)
 	})
 	t.Run("starts at the end", func(t *testing.T) {
 		passes(t, only(serviceOf(copies, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd())), streamtest.FaultCrashBefore), 6)
@@ -301,7 +283,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 			return copies(ctx, c, records)
 		})
-		kit.Contains(t, reportOn(t, s), "has passed 24 runs", "leaves 1 of 3 input records uncommitted")
+		kit.Contains(t, reportOn(t, s), "has passed 32 runs", "leaves 1 of 3 input records uncommitted")
 	})
 	t.Run("exits after each record", func(t *testing.T) {
 		s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
@@ -406,7 +388,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 			return err
 		}
-		passes(t, s, 3*6)
+		passes(t, s, 3*7+4)
 	})
 	t.Run("logs in with TLS", func(t *testing.T) {
 		certificate := streamtest.NewCertificate(t)
@@ -609,7 +591,7 @@ func TestServiceWithState(t *testing.T) {
 		}
 	}
 
-	passes(t, withLedger(thenCommit(insert(true))), 3*6+3*5)
+	passes(t, withLedger(thenCommit(insert(true))), 3*7+3*6+4)
 	fails(t, withLedger(thenCommit(insert(false))), "check: the rows are aabc", "a crash after call 1 of State.Do", "delivered again")
 	inBackground := func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
 		go insert(true)(ctx, c, records)

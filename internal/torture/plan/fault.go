@@ -28,7 +28,7 @@ const (
 // Kinds lists all kinds in the order in which they are tried. Those that find the most mistakes come first.
 var Kinds = slices.Concat(exchangeKinds, requestKinds)
 
-var requestKinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
+var requestKinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
 
 // SecondInstanceKinds are the kinds that start a second instance.
 var SecondInstanceKinds = []string{string(Rebalance), string(Zombie)}
@@ -37,6 +37,7 @@ var SecondInstanceKinds = []string{string(Rebalance), string(Zombie)}
 var kindPhrases = map[Kind]string{
 	CrashBefore:      "a crash before",
 	CrashAfter:       "a crash after",
+	Deploy:           "a deploy at",
 	LostResponse:     "a lost response to",
 	Stall:            "a long wait, and then a crash, at",
 	RetriableRefusal: "a retriable refusal of",
@@ -83,12 +84,13 @@ func StepOf(kind intercept.Kind) Step {
 
 // kindsAt has the faults that can tell a wrong service from a correct one, at each kind of step.
 var kindsAt = map[Step][]Kind{
-	Exchange:  exchangeKinds,
+	Exchange:  slices.Concat(exchangeKinds, []Kind{Deploy}),
+	Poll:      {Deploy},
 	Produce:   requestKinds,
-	Commit:    {CrashAfter, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
-	TxnCommit: {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
-	EndTxn:    {CrashAfter, FinalRefusal, CrashBefore, LostResponse, RetriableRefusal, Eviction, Zombie},
-	Do:        {CrashAfter, FinalRefusal, Stall, CrashBefore, LostResponse, Eviction, Rebalance, Zombie},
+	Commit:    {CrashAfter, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	TxnCommit: {CrashAfter, FinalRefusal, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
+	EndTxn:    {CrashAfter, FinalRefusal, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Zombie},
+	Do:        {CrashAfter, FinalRefusal, Stall, CrashBefore, Deploy, LostResponse, Eviction, Rebalance, Zombie},
 }
 
 // RefusalCode returns the error with which a refusal of this kind answers a request.
@@ -131,7 +133,7 @@ type Fault struct {
 
 // String returns the text that ParseFault reads.
 func (f Fault) String() string {
-	if f.IsAtDependency() {
+	if slices.Contains(exchangeKinds, f.Kind) {
 		return fmt.Sprintf("%s:%s:%d", f.Kind, f.Name, f.Mark)
 	}
 	return fmt.Sprintf("%s:%s:%s:%d", f.Kind, f.Step, f.Name, f.Mark)
@@ -174,6 +176,8 @@ func (s Series) Describe(marks string) string {
 		return fmt.Sprintf("the %s request of %q that covers input record %s", s.Step, s.Name, marks)
 	case Exchange:
 		return fmt.Sprintf("exchange %s with %q", marks, s.Name)
+	case Poll:
+		return fmt.Sprintf("millisecond %s after the first input", marks)
 	case EndTxn:
 		return fmt.Sprintf("the EndTxn request that covers record or offset %s of all transactions", marks)
 	}

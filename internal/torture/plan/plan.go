@@ -32,6 +32,9 @@ func Common(first, second Steps) Steps {
 			common.Marks[series] = marks
 		}
 	}
+	if len(common.Marks) > 0 {
+		common.Marks[Series{Step: Poll}] = slices.Clone(pollMarks)
+	}
 	for _, levels := range []map[Series]int64{first.StartLevels, second.StartLevels} {
 		for series, level := range levels {
 			common.StartLevels[series] = max(common.StartLevels[series], level)

@@ -16,6 +16,7 @@ const (
 	SettingMaxRuns
 	SettingQuiet
 	SettingPatience
+	SettingGrace
 	SettingParallel
 	SettingBefore
 	SettingDependency

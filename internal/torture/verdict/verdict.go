@@ -114,7 +114,11 @@ func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 		f.Problem, f.Records = Loses, q.struckFirst(lost)
 		f.Cause = q.whyLost(f.Records[0])
 	}
-	if run.Fault.IsAtDependency() && (f.Problem == FailsCheck || f.Problem == Loses) {
+	switch {
+	case f.Problem != FailsCheck && f.Problem != Loses:
+	case run.Fault.Kind == plan.Deploy:
+		f.Cause = q.whyAtDeploy(f.Cause)
+	case run.Fault.IsAtDependency():
 		q.named = nil
 		f.Cause = q.whyAtDependency()
 	}
