@@ -29,7 +29,7 @@ const tortureHelp = `Find the fault with which a Kafka service loses a record
 The service can be in any language. It finds the broker in $KAFKA_BOOTSTRAP_SERVERS, or where its arguments have
 {broker}. Two runs without a fault show its output and its requests. Each later run has a new broker on loopback,
 and one fault at one of those requests. No record of the first runs may then be missing from the --output topics.
-Only committed keys and values count, without their order. The first finding ends the command.
+Only committed keys and values count, and their order only with --ordered. The first finding ends the command.
 
 Faults, at requests that produce, commit offsets or end a transaction:
   crash-before, crash-after   the service is killed before the request has an effect, or before its response
@@ -42,9 +42,14 @@ Faults, at requests that produce, commit offsets or end a transaction:
   rebalance                   with --second-instance: another instance joins the group
   zombie                      with --second-instance: the service's requests wait until another has done its work
 
+Faults in the input, which are on request because a correct service may be meant to fail them:
+  first-start                 with --first-start: the group has no offsets, and a kill comes when the input arrives
+  tombstone, empty-value,     with --bad-records: such a record is between the others, which must still arrive. The
+  garbage                     service may write anything for it, but must not restart for ever
+
 A service that is killed or exits is started again, with another port. A kill takes its child processes too, but
-not a daemon or a container. Its group starts at offset 0, whatever auto.offset.reset says. The broker accepts PLAIN
-and OAUTHBEARER with any credentials, and has no TLS.
+not a daemon or a container. Except in a first start, its group starts at offset 0, whatever auto.offset.reset says.
+The broker accepts PLAIN and OAUTHBEARER with any credentials, and has no TLS.
 
 A deploy signals the process group, and serves the service until its processes have exited and closed their output.
 It also comes at each exchange with a dependency, and in the first 100 ms after the first input. Windows has no
@@ -119,12 +124,15 @@ func tortureCommand(a *app) *cobra.Command {
 	numberFlag(c, &f.partitions, "partitions", 1, "the `number` of partitions of each topic (default 1)")
 	nameFlag(c, &config.Group, "group", "the `name` of the group that reads the input (default: the first that does)")
 	flags.BoolVar(&config.ExactlyOnce, "exactly-once", false, "also forbid repeated records")
+	flags.BoolVar(&config.Ordered, "ordered", false, "also require the records of each key to first appear in their order")
 	namesFlag(c, &config.Ignore, "ignore", "the `parts` of records that vary: key, value, or a JSON field like value.created_at")
 	nameFlag(c, &f.check, "check", "judge each run by this shell `command`, in place of the comparison")
 	flags.StringArrayVar(&f.dependencies, "dependency", nil, "try faults at a database or another server, as `name=host:port`; can be repeated")
 	nameFlag(c, &f.before, "before", "prepare each run with this shell `command`")
 	namesFlag(c, &config.Without, "without", "leave out these kinds of `faults`; final-refusal:invoices does so only for that topic")
 	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")
+	flags.BoolVar(&config.FirstStart, "first-start", false, "also try a crash of a service whose group has no offsets yet")
+	flags.BoolVar(&config.BadRecords, "bad-records", false, "also try a tombstone, an empty value and garbage in the input")
 	flags.Func("only", "try only this `fault`, as a report prints it", func(s string) error {
 		fault, err := plan.ParseFault(s)
 		config.Only = &fault
@@ -243,6 +251,7 @@ var settingFlags = map[verdict.Setting]string{
 	verdict.SettingPartitions: "--partitions", verdict.SettingExactlyOnce: "--exactly-once", verdict.SettingIgnore: "--ignore",
 	verdict.SettingCheck: "--check", verdict.SettingWithout: "--without", verdict.SettingMaxRuns: "--max-runs",
 	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience", verdict.SettingGrace: "--grace-time",
+	verdict.SettingOrdered: "--ordered", verdict.SettingFirstStart: "--first-start", verdict.SettingBadRecords: "--bad-records",
 	verdict.SettingParallel: "--parallel", verdict.SettingBefore: "--before", verdict.SettingDependency: "--dependency",
 }
 

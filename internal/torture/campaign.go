@@ -45,7 +45,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	faults := b.Steps.Faults(config.Without)
+	faults := append(config.inputFaults(), b.Steps.Faults(config.Without)...)
 	if config.Only != nil {
 		faults = config.Only.Replays()
 	}
@@ -190,8 +190,9 @@ func (res *result) withExit(err error) error {
 // judge returns nil if a run whose fault has fired is right.
 func (c *campaign) judge(ctx context.Context, b *baseline, res *result) (*verdict.Finding, error) {
 	finding := verdict.Judge(&c.rules, &b.Clean, &res.Run)
-	// An output with the time in it can be equal in two runs that start together. So new records call for another clean run.
-	if finding != nil && !c.config.HasCheck && len(res.Output.DifferenceFrom(b.Output).Foreign) > 0 {
+	// An output with the time in it can be equal in two runs that start together. So new records call for another clean run. So does
+	// a new order, since two runs can agree on one by chance.
+	if finding != nil && !c.config.HasCheck && (finding.Problem == verdict.Reorders || len(res.Output.DifferenceFrom(b.Output).Foreign) > 0) {
 		again, err := c.executeClean(ctx)
 		if err != nil {
 			return nil, err

@@ -14,10 +14,14 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// recordsOf returns a record in the topic "out" for each word of a text.
+// recordsOf returns a record in the topic "out" for each word of a text. A word such as "k:a" has a key.
 func recordsOf(text string) (records []stream.Record) {
 	for _, value := range strings.Fields(text) {
-		records = append(records, stream.Record{Topic: "out", Value: []byte(value)})
+		record := stream.Record{Topic: "out", Value: []byte(value)}
+		if key, rest, hasKey := strings.Cut(value, ":"); hasKey {
+			record.Key, record.Value = []byte(key), []byte(rest)
+		}
+		records = append(records, record)
 	}
 	return records
 }
@@ -311,6 +315,73 @@ func TestCauses(t *testing.T) {
 			name: "a successor that hangs", output: "a", ending: verdict.EndIdle, problem: verdict.Stuck,
 			events: events{fetch(), struck(produce("b", unanswered)), restart()},
 		},
+	} {
+		t.Run(c.name, c.verify)
+	}
+}
+
+func TestVerdictsOnOrder(t *testing.T) {
+	type events = []*verdict.Event
+	const ok = verdict.Succeeded
+	idempotent := func(e *verdict.Event) *verdict.Event {
+		e.Request.IsIdempotent = true
+		return e
+	}
+	for _, c := range []verdictCase{
+		{name: "repeats behind the first appearances", output: "k:a k:b k:a l:c d e"},
+		{name: "other keys, and records without one", output: "e d l:c k:a k:b"},
+		{name: "a loss comes first", output: "k:b k:a", problem: verdict.Loses},
+		{name: "no requests", output: "k:b k:a k:b l:c d e", problem: verdict.Reorders},
+		{name: "a pool", events: events{struck(produce("k:b", ok)), produce("k:a", ok)}, cause: "pool of workers"},
+		{name: "a retry", events: events{struck(produce("k:a", verdict.Refused)), produce("k:b", ok), produce("k:a", ok)}, cause: "not idempotent"},
+		{
+			name: "a retry of the service", cause: "before it tried again",
+			events: events{struck(idempotent(produce("k:a", verdict.Refused))), produce("k:b", ok), produce("k:a", ok)},
+		},
+		{
+			name: "a restart", cause: "delivered again",
+			events: events{fetch(), struck(produce("k:a", verdict.Refused)), produce("k:b", ok), restart(), fetch(), produce("k:a k:b", ok)},
+		},
+	} {
+		c.rules.Ordered = true
+		c.clean = func(clean *verdict.Clean) { clean.Output = verdict.NewOutput(recordsOf("k:a k:b l:c d e"), nil) }
+		if c.events == nil {
+			c.events = events{struck(fetch())}
+		} else {
+			c.output, c.problem = "k:b k:a l:c d e", verdict.Reorders
+		}
+		t.Run(c.name, c.verify)
+	}
+}
+
+func TestVerdictsOnFaultsInTheInput(t *testing.T) {
+	type events = []*verdict.Event
+	once, checked := verdict.Rules{ExactlyOnce: true}, verdict.Rules{HasCheck: true}
+	loop := func() events { return events{struck(fetch()), restart(), fetch(), restart(), fetch()} }
+	skip := func() events {
+		return events{struck(&verdict.Event{}), restart(), {Remark: verdict.RemarkAsksAgain}}
+	}
+	for _, c := range []verdictCase{
+		{name: "output for the bad record", rules: once, kind: plan.Garbage, events: loop(), output: "a x a b"},
+		{name: "offsets in the output", kind: plan.Garbage, events: loop(), output: "a c"},
+		{
+			name: "a batch that is given up", kind: plan.Tombstone, events: events{struck(fetch()), commit(3)}, output: "a",
+			problem: verdict.Loses, cause: "whole batch",
+		},
+		{
+			name: "a loop at the bad record", kind: plan.EmptyValue, events: loop(), output: "a", ending: verdict.EndExiting,
+			problem: verdict.Stuck, cause: "gets the bad record again",
+		},
+		{
+			name: "a loop although all has arrived", kind: plan.Garbage, events: loop(), output: "a b", ending: verdict.EndExiting,
+			problem: verdict.Stuck, cause: "gets the bad record again",
+		},
+		{
+			name: "a loop although the check passes", rules: checked, kind: plan.Garbage, events: loop(), ending: verdict.EndRestless,
+			problem: verdict.Stuck, cause: "gets the bad record again",
+		},
+		{name: "a start at the end", kind: plan.FirstStart, events: skip(), ending: verdict.EndIdle, problem: verdict.Loses, cause: "earliest"},
+		{name: "no start at all", kind: plan.FirstStart, events: skip()[:2], ending: verdict.EndIdle, problem: verdict.Stuck},
 	} {
 		t.Run(c.name, c.verify)
 	}

@@ -35,7 +35,11 @@ type Config struct {
 	Partitions  int
 	Group       string
 
+	// FirstStart and BadRecords add the faults in the input.
+	FirstStart, BadRecords bool
+
 	ExactlyOnce bool
+	Ordered     bool
 	Ignore      []string
 	// HasCheck says that Service.Check replaces the comparison of outputs.
 	HasCheck bool
@@ -106,6 +110,11 @@ func (c Config) withDefaults() (Config, error) {
 	refuse(len(c.Outputs) == 0 && !c.HasCheck, "%s or %s is needed, to judge a run", name(verdict.SettingOutput), name(verdict.SettingCheck))
 	refuse(c.HasCheck && (c.ExactlyOnce || len(c.Ignore) > 0), "%s replaces the comparison, so %s and %s have no effect beside it",
 		name(verdict.SettingCheck), name(verdict.SettingExactlyOnce), name(verdict.SettingIgnore))
+	refuse(c.Ordered && (c.HasCheck || slices.Contains(c.Ignore, "key")), "%s compares the records of each key, so it has no effect beside "+
+		"%s, or if the key is ignored", name(verdict.SettingOrdered), name(verdict.SettingCheck))
+	if only := c.Only; only != nil && only.Kind.IsBadRecord() {
+		refuse(only.Mark > c.inputCounts()[only.Name], "the input lacks the place for %s", only.Describe())
+	}
 	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience, c.Grace) < 0, "a number or a duration is negative")
 	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(verdict.SettingPatience), name(verdict.SettingQuiet))
 	for _, part := range c.Ignore {
@@ -127,7 +136,9 @@ func (c Config) withDefaults() (Config, error) {
 }
 
 func (c *Config) rules() verdict.Rules {
-	return verdict.Rules{ExactlyOnce: c.ExactlyOnce, Ignore: c.Ignore, HasCheck: c.HasCheck, Patience: c.Patience, Spell: c.Spell}
+	return verdict.Rules{
+		ExactlyOnce: c.ExactlyOnce, Ordered: c.Ordered, Ignore: c.Ignore, HasCheck: c.HasCheck, Patience: c.Patience, Spell: c.Spell,
+	}
 }
 
 // inputTopics returns the topics of the input, sorted.

@@ -14,6 +14,7 @@
 //	clean_progress.go  what a clean run waits for, and when that is in vain
 //	run.go             one run: its instances, and its result
 //	engine.go          its broker
+//	input.go      its input, and the faults in that
 //	status.go          how far the service has got
 //	observe.go         what a run learns from each request
 //	ending.go          when a run is over

@@ -116,7 +116,7 @@ func (s *supervisor) decide() verdict.Ending {
 		}
 	case s.exitsInARow >= verdict.MaxExits, s.exitsInARow >= maxFailedStarts && !s.hasConnected:
 		return verdict.EndExiting
-	case s.hasRested(s.config.Patience, s.config.Patience), s.rest() >= idleTime && s.isGroupWrong():
+	case s.hasRested(s.config.Patience, s.config.Patience), s.rest() >= idleTime && s.isGroupWrong(), s.hasSkippedInput():
 		return verdict.EndIdle
 	}
 	return verdict.NotEnded
@@ -133,6 +133,7 @@ func (s *supervisor) decideByResult() verdict.Ending {
 
 	d := s.status.difference
 	switch {
+	case s.engine.bad != nil && !isSettled: // the service may yet restart for ever
 	case s.config.ExactlyOnce && len(d.Repeated) > 0:
 		return verdict.EndFinished
 	case s.config.ExactlyOnce && d.IsEmpty() && isSettled, !s.config.ExactlyOnce && len(d.Missing) == 0:

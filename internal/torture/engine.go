@@ -15,64 +15,40 @@ import (
 // engine is the broker of one run.
 type engine struct {
 	*stream.Engine
-	broker    *broker.Broker
-	config    *Config
-	inputEnds map[stream.TopicPartition]int64
+	broker *broker.Broker
+	config *Config
+	*input
 }
 
-// openEngine returns a new engine that holds the input.
-func openEngine(ctx context.Context, config *Config) (*engine, error) {
+// openEngine returns a new engine that holds the input, unless that is for a first start.
+func openEngine(ctx context.Context, config *Config, input *input) (*engine, error) {
 	// The engine would warn of the faults that the run itself causes.
 	options := stream.Options{AutoCreate: &stream.TopicConfig{Partitions: config.Partitions}, Logger: slog.New(slog.DiscardHandler)}
 	opened, err := stream.OpenMemory(&options)
 	if err != nil {
 		return nil, fmt.Errorf("open an engine in memory: %w", err)
 	}
-	e := &engine{Engine: opened, broker: internals.Broker(opened), config: config}
+	e := &engine{Engine: opened, broker: internals.Broker(opened), config: config, input: input}
 	e.broker.Injection.Witness = new(witness.Witness)
 	e.broker.Injection.VirtualTime.Store(config.IsVirtual)
-	if err := e.writeInput(ctx); err != nil {
+	if err := e.fill(ctx); err != nil {
 		return nil, errors.Join(err, e.Close())
 	}
 	return e, nil
 }
 
-// writeInput creates the topics, and writes the input.
-func (e *engine) writeInput(ctx context.Context) error {
+// fill creates the topics, and writes the input if it is due.
+func (e *engine) fill(ctx context.Context) error {
 	admin := e.Admin()
 	for _, topic := range e.config.topics() {
 		if err := admin.CreateTopic(ctx, topic, stream.TopicConfig{Partitions: e.config.Partitions}); err != nil {
 			return fmt.Errorf("create the topic %q: %w", topic, err)
 		}
 	}
-	e.inputEnds = map[stream.TopicPartition]int64{}
-	for _, topic := range e.config.inputTopics() {
-		for partition := range int32(e.config.Partitions) {
-			e.inputEnds[stream.TopicPartition{Topic: topic, Partition: partition}] = 0
-		}
+	if e.isFirstStart {
+		return nil
 	}
-
-	producer, err := e.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), Acks: stream.AcksWritten})
-	if err != nil {
-		return err
-	}
-	defer producer.Close(ctx) // nothing is left to flush
-	byKey := stream.KeyPartitioner()
-	for i, record := range e.config.Input {
-		switch {
-		case record.Partition >= 0:
-		case record.Key != nil:
-			record.Partition = byKey.Partition(&record, e.config.Partitions)
-		default:
-			record.Partition = int32(i % e.config.Partitions)
-		}
-		receipt, err := producer.ProduceSync(ctx, &record)
-		if err != nil {
-			return fmt.Errorf("write record %d of the input: %w", i+1, err)
-		}
-		e.inputEnds[stream.TopicPartition{Topic: record.Topic, Partition: record.Partition}] = receipt.Offset + 1
-	}
-	return nil
+	return e.writeInput(ctx)
 }
 
 // readCommitted returns the offsets of a group in the input, or none for the group "".

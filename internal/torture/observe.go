@@ -19,7 +19,8 @@ func joins(request intercept.Request) bool {
 }
 
 // prepareGroups commits offset 0 in the input for each group that the service uses, before its first request for that group. The service
-// then finds its input as it would in production, also if it starts at the end of a partition in which it has no offset.
+// then finds its input as it would in production, also if it starts at the end of a partition in which it has no offset. A first
+// start gets no offsets.
 func (r *run) prepareGroups(request intercept.Request) error {
 	if !joins(request) && request.Kind != intercept.OffsetFetch && request.Kind != intercept.OffsetCommit {
 		return nil
@@ -34,8 +35,10 @@ func (r *run) prepareGroups(request intercept.Request) error {
 		for tp := range r.engine.inputEnds {
 			start[tp] = stream.OffsetMetadata{LeaderEpoch: -1}
 		}
-		if err := r.engine.Admin().SetOffsets(context.Background(), group, start); err != nil {
-			return fmt.Errorf("prepare the group %q: %w", group, err)
+		if !r.engine.isFirstStart {
+			if err := r.engine.Admin().SetOffsets(context.Background(), group, start); err != nil {
+				return fmt.Errorf("prepare the group %q: %w", group, err)
+			}
 		}
 		r.mu.Lock()
 		r.groups = append(r.groups, group)
@@ -58,7 +61,7 @@ func (r *run) noteArrival(in *Instance, e *verdict.Event) plan.Kind {
 		r.noteRequest(in, e.Request)
 	}
 	if e.Step == "" {
-		return ""
+		return r.noteFirstStart(in, e)
 	}
 
 	raised := r.counter.Count(e.Step, e.Request)
@@ -188,7 +191,9 @@ func (r *run) noteDelivery(in *Instance, ends []intercept.Position) {
 		r.counter.StartLevels = maps.Clone(r.counter.Levels)
 	}
 	if r.isAboutWork(topics) {
-		r.trace(in, &verdict.Event{Remark: "Fetch up to " + verdict.DescribeOffsets(ends), Delivered: ends})
+		fetch := &verdict.Event{Remark: "Fetch up to " + verdict.DescribeOffsets(ends), Delivered: ends}
+		r.trace(in, fetch)
+		r.noteBadRecord(in, fetch)
 		r.noteActivity()
 	}
 }

@@ -124,7 +124,7 @@ func (c *campaign) executeOnce(ctx context.Context, b *baseline, fault *plan.Fau
 	r.ctx, r.fail = context.WithCancelCause(ctx)
 	defer r.fail(nil)
 
-	if r.engine, err = openEngine(r.ctx, r.config); err != nil {
+	if r.engine, err = openEngine(r.ctx, r.config, newInput(r.config, fault)); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.engine.Close()) }()

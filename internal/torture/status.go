@@ -27,7 +27,7 @@ func (r *run) readStatus() (s status, err error) {
 	}
 	goal := r.engine.inputEnds
 	if r.baseline != nil && r.baseline.Commits {
-		goal = r.baseline.committed
+		goal = r.engine.shifted(r.baseline.committed)
 	}
 	s.hasCommitted = shortfall(s.committed, goal) == 0
 
@@ -44,6 +44,9 @@ func (r *run) readStatus() (s status, err error) {
 	s.output = verdict.NewOutput(records, r.config.Ignore)
 	if r.baseline != nil {
 		s.difference = s.output.DifferenceFrom(r.baseline.Output)
+	}
+	if r.engine.bad != nil {
+		s.difference = s.difference.BesideBadRecord()
 	}
 	return s, nil
 }

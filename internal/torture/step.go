@@ -142,6 +142,8 @@ func (in *Instance) strikeBefore(kind plan.Kind) bool {
 		// Once all input is committed, a longer wait could not make matters worse.
 		in.waitUntil(r.stallTime(), func() bool { return r.status.hasCommitted })
 		in.crash()
+	case plan.FirstStart:
+		in.crashAtFirstInput()
 	case plan.Eviction:
 		in.evict()
 	case plan.Rebalance:

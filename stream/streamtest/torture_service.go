@@ -35,16 +35,31 @@ type Service struct {
 	// to the partition of its key, or without a key to the partitions in turn.
 	InputRecords []stream.Record
 	// Output lists the topics whose committed records are compared with those of a run without faults. Only keys and values count,
-	// without their order. It is required, unless there is a Check.
+	// without their order, unless Ordered is set. It is required, unless there is a Check.
 	Output []string
 	// OtherTopics are created too. A client that asks for automatic creation gets any topic.
 	OtherTopics []string
 	// Partitions is the number of partitions of each topic. Default: 1.
 	Partitions int
 	// Group is the consumer group that reads the input. Default: the first that does so. A group starts with offset 0 committed, so the
-	// service reads all input whatever its auto.offset.reset is.
+	// service reads all input whatever its auto.offset.reset is. See FirstStart.
 	Group string
 
+	// FirstStart also tries a run in which the group has no offsets, and the service crashes just when its input arrives. A service that
+	// starts at the newest offset then loses that input. Leave it off if that is intended.
+	FirstStart bool
+	// BadRecords also tries FaultTombstone, FaultEmptyValue and FaultGarbage, at up to three places in each topic of the input. The bad
+	// record has the partition and the headers of the next one, and the key "runnel-bad-record" if that has a key. All other records must
+	// still arrive, and the service must not restart for ever. Leave it off if the service is meant to stop at such a record.
+	//
+	// The service may write anything for the bad record, and a Check has to allow for that. Since it moves the later offsets, a record of
+	// the output may also be replaced by another in its topic.
+	BadRecords bool
+
+	// Ordered also fails a run in which the records of a key first appear in another order than without faults. It compares within each
+	// partition of Output, and leaves out records without a key. The test fails if no key has two different records. Leave it off if the
+	// records of one key come from several partitions of the input, which have no order.
+	Ordered bool
 	// ExactlyOnce also fails a run that has a record more often than the run without faults.
 	ExactlyOnce bool
 	// Ignore lists the parts of records that are not compared, because they differ from run to run: "key", "value", or a field of a JSON
@@ -86,7 +101,7 @@ type Service struct {
 }
 
 // Fault is a kind of fault that TortureService tries. It comes at a request that produces, commits offsets or ends a transaction, or at a
-// call of State.Do. The last four come at an exchange with one of Service.Dependencies instead.
+// call of State.Do. Others come at an exchange with one of Service.Dependencies, or are in the input.
 type Fault string
 
 const (
@@ -114,6 +129,13 @@ const (
 	FaultRebalance Fault = "rebalance"
 	// FaultZombie holds all requests of the service until a second instance has taken over its partitions and has done its work.
 	FaultZombie Fault = "zombie"
+
+	// FaultTombstone puts a record without a value into the input. It needs Service.BadRecords, as the next two do.
+	FaultTombstone Fault = "tombstone"
+	// FaultEmptyValue puts a record with a value of no bytes there.
+	FaultEmptyValue Fault = "empty-value"
+	// FaultGarbage puts a record there whose value is neither text nor JSON nor protobuf.
+	FaultGarbage Fault = "garbage"
 
 	// FaultCutRequest cuts the connection before the dependency gets the request.
 	FaultCutRequest Fault = "cut-request"
@@ -188,7 +210,8 @@ func (s Service) config() torture.Config {
 	config := torture.Config{
 		NewService: func() (torture.Service, error) { return &serviceRun{Service: s}, nil },
 		Outputs:    s.Output, OtherTopics: s.OtherTopics, Partitions: s.Partitions, Group: s.Group,
-		ExactlyOnce: s.ExactlyOnce, Ignore: s.Ignore, HasCheck: s.Check != nil,
+		FirstStart: s.FirstStart, BadRecords: s.BadRecords,
+		Ordered: s.Ordered, ExactlyOnce: s.ExactlyOnce, Ignore: s.Ignore, HasCheck: s.Check != nil,
 		MaxRuns: s.MaxRuns, Parallel: cmp.Or(s.Parallel, defaultParallel), Quiet: s.Quiet, Patience: s.Patience, Grace: s.Grace,
 		IsVirtual: inVirtualTime(), Spell: spellField,
 		Dependencies: s.Dependencies, HasBefore: s.Before != nil,
@@ -216,6 +239,7 @@ var fieldNames = map[verdict.Setting]string{
 	verdict.SettingPartitions: "Partitions", verdict.SettingExactlyOnce: "ExactlyOnce", verdict.SettingIgnore: "Ignore",
 	verdict.SettingCheck: "Check", verdict.SettingWithout: "Without", verdict.SettingMaxRuns: "MaxRuns",
 	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience", verdict.SettingGrace: "Grace",
+	verdict.SettingOrdered: "Ordered", verdict.SettingFirstStart: "FirstStart", verdict.SettingBadRecords: "BadRecords",
 	verdict.SettingParallel: "Parallel", verdict.SettingBefore: "Before", verdict.SettingDependency: "Dependencies",
 }
 

@@ -25,8 +25,11 @@ const (
 	Zombie           Kind = "zombie"
 )
 
-// Kinds lists all kinds in the order in which they are tried. Those that find the most mistakes come first.
+// Kinds lists the kinds that need no request of the user, in the order in which they are tried. Those that find the most mistakes come first.
 var Kinds = slices.Concat(exchangeKinds, requestKinds)
+
+// AllKinds also has those that do.
+var AllKinds = slices.Concat(InputKinds, Kinds)
 
 var requestKinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}
 
@@ -56,8 +59,8 @@ func (k Kind) MovesPartitions() bool { return k == Eviction || k == Rebalance ||
 
 // CheckWithout returns an error unless text can be an entry of torture.Config.Without.
 func CheckWithout(text string) error {
-	if kind, _, _ := strings.Cut(text, ":"); !slices.Contains(Kinds, Kind(kind)) {
-		return fmt.Errorf("there is no fault named %q; the faults are %v", kind, Kinds)
+	if kind, _, _ := strings.Cut(text, ":"); !slices.Contains(AllKinds, Kind(kind)) {
+		return fmt.Errorf("there is no fault named %q; the faults are %v", kind, AllKinds)
 	}
 	return nil
 }
@@ -85,6 +88,7 @@ func StepOf(kind intercept.Kind) Step {
 // kindsAt has the faults that can tell a wrong service from a correct one, at each kind of step.
 var kindsAt = map[Step][]Kind{
 	Exchange:  slices.Concat(exchangeKinds, []Kind{Deploy}),
+	Input:     InputKinds,
 	Poll:      {Deploy},
 	Produce:   requestKinds,
 	Commit:    {CrashAfter, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
@@ -164,6 +168,9 @@ func (f Fault) isAmong(without []string) bool {
 
 // Describe returns the fault in words.
 func (f Fault) Describe() string {
+	if f.Step == Input {
+		return f.describeInput()
+	}
 	return kindPhrases[f.Kind] + " " + f.Series.Describe(strconv.FormatInt(f.Mark, 10))
 }
 
@@ -174,6 +181,8 @@ func (s Series) Describe(marks string) string {
 		return fmt.Sprintf("the Produce request with record %s for %q", marks, s.Name)
 	case Commit, TxnCommit:
 		return fmt.Sprintf("the %s request of %q that covers input record %s", s.Step, s.Name, marks)
+	case Input:
+		return fmt.Sprintf("record %s of %q", marks, s.Name)
 	case Exchange:
 		return fmt.Sprintf("exchange %s with %q", marks, s.Name)
 	case Poll:

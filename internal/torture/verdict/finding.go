@@ -16,6 +16,7 @@ const (
 	Repeats    Problem = "repeated"
 	Adds       Problem = "unexpected"
 	Differs    Problem = "different"
+	Reorders   Problem = "reordered"
 	Stuck      Problem = "stuck"
 	FailsCheck Problem = "check"
 )
@@ -25,6 +26,7 @@ var headlines = map[Problem]string{
 	Repeats:    "the service repeats a record",
 	Adds:       "the service writes a record that it does not write without a fault",
 	Differs:    "the service writes other records than without a fault",
+	Reorders:   "the service changes the order of a key's records",
 	Stuck:      "the service gets stuck",
 	FailsCheck: "the check fails after a fault",
 }
@@ -33,11 +35,11 @@ var headlines = map[Problem]string{
 type Finding struct {
 	Problem Problem
 	Fault   plan.Fault
-	// Records are those that are missing or too many.
+	// Records are those that are missing, too many or late.
 	Records []stream.Record
 	// Instead has the records that are in the place of those, if the problem is Differs.
 	Instead []stream.Record
-	// Symptom says in which way the service is stuck.
+	// Symptom says in which way the service is stuck, or the order is wrong.
 	Symptom    string
 	CheckError string
 	// Requests has a line for each event around the fault.

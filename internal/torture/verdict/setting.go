@@ -10,6 +10,9 @@ const (
 	SettingOtherTopics
 	SettingPartitions
 	SettingExactlyOnce
+	SettingOrdered
+	SettingFirstStart
+	SettingBadRecords
 	SettingIgnore
 	SettingCheck
 	SettingWithout

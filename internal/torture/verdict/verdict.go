@@ -14,6 +14,7 @@ import (
 // Rules say what counts as right. torture.Config explains the fields.
 type Rules struct {
 	ExactlyOnce bool
+	Ordered     bool
 	Ignore      []string
 	HasCheck    bool
 
@@ -71,11 +72,15 @@ const (
 
 // IsRight reports whether a run has the right output, or has passed the check.
 func IsRight(rules *Rules, clean *Clean, run *Run) bool {
+	if run.loopsAtBadRecord() {
+		return false
+	}
 	if rules.HasCheck {
 		return run.CheckErr == nil
 	}
-	d := run.Output.DifferenceFrom(clean.Output)
-	return d.IsEmpty() || (!rules.ExactlyOnce && len(d.Missing) == 0)
+	d := run.difference(clean)
+	isComplete := d.IsEmpty() || (!rules.ExactlyOnce && len(d.Missing) == 0)
+	return isComplete && (!rules.Ordered || run.Output.swapFrom(clean.Output) == nil)
 }
 
 // Judge returns nil if a run is right.
@@ -86,35 +91,16 @@ func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 	q := &inquiry{Run: run, rules: rules, clean: clean}
 	q.struck = run.Events[slices.IndexFunc(run.Events, func(e *Event) bool { return e.IsFault })]
 	f := &Finding{Fault: run.Fault, Log: run.Log}
-	d := run.Output.DifferenceFrom(clean.Output)
-	isStuck := run.Ending != EndFinished && (!run.HasCommitted || run.Ending == EndRestless) && (clean.Commits || run.Ending != EndIdle)
-	if rules.HasCheck {
+	if run.CheckErr != nil {
 		f.CheckError = run.CheckErr.Error()
 	}
-	lost := d.unreplaced()
+	q.classify(f)
 	switch {
-	case rules.HasCheck && isStuck:
-		f.Problem, f.Cause = Stuck, q.whyStuck()
-	case rules.HasCheck:
-		f.Problem, f.Cause = FailsCheck, q.whyCheckFails()
-	case rules.ExactlyOnce && len(d.Repeated) > 0:
-		f.Problem, f.Records = Repeats, d.Repeated
-		f.Cause = q.whyRepeated(d.Repeated[0])
-	case len(d.Missing) == 0:
-		f.Problem, f.Records = Adds, d.Foreign
-		f.Cause = q.whyForeign(d.Foreign[0])
-	case isStuck:
-		f.Problem, f.Records = Stuck, d.Missing
-		f.Cause = q.whyStuck()
-	case len(lost) == 0:
-		f.Problem, f.Records = Differs, d.Missing
-		f.Instead = inTopic(d.Foreign, d.Missing[0].Topic)
-		f.Cause = q.whyForeign(f.Instead[0])
-	default:
-		f.Problem, f.Records = Loses, q.struckFirst(lost)
-		f.Cause = q.whyLost(f.Records[0])
-	}
-	switch {
+	case run.Fault.Kind.IsBadRecord():
+		q.named = nil
+		f.Cause = q.whyBadRecordHarms(f)
+	case SkipsInput(run.Events, clean.Input):
+		f.Cause = startsAtTheEnd
 	case f.Problem != FailsCheck && f.Problem != Loses:
 	case run.Fault.Kind == plan.Deploy:
 		f.Cause = q.whyAtDeploy(f.Cause)
@@ -122,17 +108,63 @@ func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 		q.named = nil
 		f.Cause = q.whyAtDependency()
 	}
-	if f.Problem == Stuck {
-		f.Symptom = q.describeStuck()
-	}
 	q.name(q.find(func(e *Event) bool { return e.Remark == RemarkContinues })...)
 	f.Requests = excerpt(run.Events, q.named)
 	return f
 }
 
+// classify sets the problem of a run that is wrong, with its records and its cause.
+func (q *inquiry) classify(f *Finding) {
+	d := q.difference(q.clean)
+	lost := d.unreplaced()
+	isRepeated := q.rules.ExactlyOnce && len(d.Repeated) > 0
+	switch {
+	case q.loopsAtBadRecord(), q.isStuck() && (q.rules.HasCheck || (len(d.Missing) > 0 && !isRepeated)):
+		f.Problem = Stuck
+		f.Symptom, f.Cause = q.describeStuck(), q.whyStuck()
+		if !q.rules.HasCheck {
+			f.Records = d.Missing
+		}
+	case q.rules.HasCheck:
+		f.Problem, f.Cause = FailsCheck, q.whyCheckFails()
+	case isRepeated:
+		f.Problem, f.Records = Repeats, d.Repeated
+		f.Cause = q.whyRepeated(d.Repeated[0])
+	case len(lost) > 0:
+		f.Problem, f.Records = Loses, q.struckFirst(lost)
+		f.Cause = q.whyLost(f.Records[0])
+	case len(d.Missing) > 0:
+		f.Problem, f.Records = Differs, d.Missing
+		f.Instead = inTopic(d.Foreign, d.Missing[0].Topic)
+		f.Cause = q.whyForeign(f.Instead[0])
+	case q.rules.ExactlyOnce && len(d.Foreign) > 0:
+		f.Problem, f.Records = Adds, d.Foreign
+		f.Cause = q.whyForeign(d.Foreign[0])
+	default:
+		s := q.Output.swapFrom(q.clean.Output)
+		f.Problem, f.Records = Reorders, []stream.Record{s.late}
+		f.Symptom, f.Cause = s.String()+", but after it without a fault.", q.whyReordered(s)
+	}
+}
+
+// isStuck reports whether the service has not finished, although it does in the clean runs.
+func (q *inquiry) isStuck() bool {
+	switch q.Ending {
+	case EndRestless:
+		return true
+	case EndIdle:
+		return !q.HasCommitted && q.clean.Commits && !SkipsInput(q.Events, q.clean.Input)
+	}
+	return q.Ending == EndExiting && !q.HasCommitted
+}
+
 // CompareClean returns an error with advice if two runs without a fault have different outputs.
 func CompareClean(rules *Rules, first, second Output) error {
-	if rules.HasCheck || second.DifferenceFrom(first).IsEmpty() {
+	isEqual := second.DifferenceFrom(first).IsEmpty()
+	if isEqual && rules.Ordered {
+		return compareOrder(rules, first, second)
+	}
+	if isEqual || rules.HasCheck {
 		return nil
 	}
 	text := "two runs without a fault have different outputs, so a missing record would prove nothing."
