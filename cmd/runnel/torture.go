@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -87,7 +89,7 @@ type tortureFlags struct {
 	inputs                        []string // each is topic=file
 	format                        inputFormat
 	secondInstance, isVerbose     bool
-	check, before                 string
+	check, before, junit          string
 	dependencies                  []string // each is name=host:port
 	partitions, maxRuns, parallel *int32
 }
@@ -143,6 +145,7 @@ func tortureCommand(a *app) *cobra.Command {
 	durationFlag(c, &config.Quiet, "quiet-time", "a service that has committed is done after this `duration` of rest (default 3s)")
 	durationFlag(c, &config.Patience, "patience", "the `duration` that a service with uncommitted input may do nothing (default 1m)")
 	durationFlag(c, &config.Grace, "grace-time", "the `duration` from the SIGTERM of a deploy to the kill (default 5s)")
+	nameFlag(c, &f.junit, "junit", "also write the result to this `file` as JUnit XML, with a test case for each fault")
 	flags.BoolVar(&f.isVerbose, "verbose", false, "show what the service prints")
 	f.format.addFlags(c, "the `format` of the input files: lines, csv or json")
 	require(c, "input")
@@ -150,15 +153,38 @@ func tortureCommand(a *app) *cobra.Command {
 }
 
 // torture runs the command torture.
-func (a *app) torture(config torture.Config, f tortureFlags, command []string) (err error) {
+func (a *app) torture(config torture.Config, f tortureFlags, command []string) error {
+	if f.junit != "" && slices.ContainsFunc(f.inputs, func(input string) bool { return strings.HasSuffix(input, "="+f.junit) }) {
+		return errors.New("--junit would replace a file of --input")
+	}
+	// The arguments may have a password, which does not belong in the name of a test.
+	junit, err := torture.CreateJUnit(f.junit, "runnel torture "+filepath.Base(command[0]))
+	if err != nil {
+		return err
+	}
+	report, err := a.tryFaults(config, f, command)
+	if err != nil {
+		return errors.Join(err, junit.Finish(report, err, ""))
+	}
+	var replay string
+	if report.Finding != nil {
+		replay = replayCommand(a.args, report.Finding.Fault)
+	}
+	junitErr := junit.Finish(report, nil, replay)
+	err = a.printTortureReport(report, replay)
+	return cmp.Or(junitErr, err)
+}
+
+// tryFaults makes the runs. After an error, the report has the faults that were tried, or is nil.
+func (a *app) tryFaults(config torture.Config, f tortureFlags, command []string) (_ *torture.Report, err error) {
 	if _, err := exec.LookPath(command[0]); err != nil {
-		return fmt.Errorf("cannot start the service: %w", err)
+		return nil, fmt.Errorf("cannot start the service: %w", err)
 	}
 	if config.Input, err = a.readTortureInput(f); err != nil {
-		return err
+		return nil, err
 	}
 	if config.Dependencies, err = parseDependencies(f.dependencies); err != nil {
-		return err
+		return nil, err
 	}
 	config.Partitions = int(*f.partitions)
 	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
@@ -167,7 +193,7 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	}
 	if !hasStopSignal {
 		if config.Only != nil && config.Only.Kind == plan.Deploy {
-			return errors.New("a deploy needs SIGTERM, which this system does not have")
+			return nil, errors.New("a deploy needs SIGTERM, which this system does not have")
 		}
 		config.Without = append(config.Without, string(plan.Deploy))
 	}
@@ -186,10 +212,10 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	defer stop()
 	report, err := torture.Run(ctx, config)
 	if err != nil && ctx.Err() != nil {
-		return errors.New("interrupted")
+		return report, errors.New("interrupted")
 	}
 	if err != nil {
-		return err
+		return report, err
 	}
 	if report.Finding == nil && config.HasCheck && len(config.Dependencies) == 0 && program.passesUntouched(ctx) {
 		report.Notes = append(report.Notes, "The check also passes in an empty scratch directory, so it cannot show a lost record. "+
@@ -198,7 +224,7 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) (
 	if report.Finding == nil && !hasStopSignal {
 		report.Notes = append(report.Notes, "No deploy was tried, since this system has no SIGTERM.")
 	}
-	return a.printTortureReport(report)
+	return report, nil
 }
 
 // readTortureInput reads the files of --input.
@@ -252,7 +278,8 @@ var settingFlags = map[verdict.Setting]string{
 	verdict.SettingCheck: "--check", verdict.SettingWithout: "--without", verdict.SettingMaxRuns: "--max-runs",
 	verdict.SettingQuiet: "--quiet-time", verdict.SettingPatience: "--patience", verdict.SettingGrace: "--grace-time",
 	verdict.SettingOrdered: "--ordered", verdict.SettingFirstStart: "--first-start", verdict.SettingBadRecords: "--bad-records",
-	verdict.SettingParallel: "--parallel", verdict.SettingBefore: "--before", verdict.SettingDependency: "--dependency",
+	verdict.SettingSecondInstance: "--second-instance",
+	verdict.SettingParallel:       "--parallel", verdict.SettingBefore: "--before", verdict.SettingDependency: "--dependency",
 }
 
 func spellFlag(s verdict.Setting, values ...string) string {
@@ -284,86 +311,4 @@ func (a *app) tortureProgress() func(tried, planned int) {
 		}
 		a.out.Progress(ops.Progress{What: "faults", Done: int64(tried), Total: int64(planned)})
 	}
-}
-
-// tortureResult is the report with --json.
-type tortureResult struct {
-	Passed    bool            `json:"passed"`
-	Runs      int             `json:"runs_passed"`
-	Planned   int             `json:"faults_planned"`
-	Finding   *tortureFinding `json:"finding"`
-	Untried   []untriedSteps  `json:"untried,omitempty"`
-	Unreached []string        `json:"unreached,omitempty"`
-	Notes     []string        `json:"notes,omitempty"`
-}
-
-type tortureFinding struct {
-	Problem     verdict.Problem `json:"problem"`
-	Records     []jsonRecord    `json:"records,omitempty"`
-	Instead     []jsonRecord    `json:"instead,omitempty"`
-	Symptom     string          `json:"symptom,omitempty"`
-	CheckError  string          `json:"check_error,omitempty"`
-	Fault       string          `json:"fault"`
-	Description string          `json:"fault_description"`
-	Requests    []string        `json:"requests"`
-	Cause       string          `json:"likely_cause"`
-	Replay      string          `json:"replay"`
-	Log         string          `json:"service_output,omitempty"`
-}
-
-type untriedSteps struct {
-	Request plan.Step `json:"request"`
-	Name    string    `json:"name,omitempty"`
-	Marks   []int64   `json:"at"`
-}
-
-func (a *app) printTortureReport(report *torture.Report) error {
-	result := tortureResult{Passed: report.Finding == nil, Runs: report.Passed, Planned: report.Planned, Notes: report.Notes}
-	for _, u := range report.Untried {
-		result.Untried = append(result.Untried, untriedSteps{u.Step, u.Name, u.Marks})
-	}
-	for _, fault := range report.Unreached {
-		result.Unreached = append(result.Unreached, fault.String())
-	}
-	var replay string
-	var failure error
-	if f := report.Finding; f != nil {
-		replay, failure = replayCommand(a.args, f.Fault), errFinding
-		result.Finding = &tortureFinding{
-			Problem: f.Problem, CheckError: f.CheckError, Fault: f.Fault.String(), Description: f.Fault.Describe(),
-			Requests: f.Requests, Cause: f.Cause, Replay: replay, Log: f.Log,
-			Records: recordsToJSON(f.Records), Instead: recordsToJSON(f.Instead), Symptom: f.Symptom,
-		}
-	}
-
-	if a.out.json {
-		return errors.Join(a.out.result(result, ""), failure)
-	}
-	for _, line := range report.Lines(replay) {
-		if err := a.out.textf("%s", line); err != nil {
-			return err
-		}
-	}
-	return failure
-}
-
-func recordsToJSON(records []stream.Record) (all []jsonRecord) {
-	for _, r := range records {
-		all = append(all, toJSON(r.Topic, new(ops.RecordOf(&r))))
-	}
-	return all
-}
-
-// replayCommand returns the command line args with --only for a fault.
-func replayCommand(args []string, fault plan.Fault) string {
-	own := ownArgs(args)
-	only := []string{"--only", fault.String()}
-	if slices.ContainsFunc(own, func(arg string) bool { return arg == "--only" || strings.HasPrefix(arg, "--only=") }) {
-		only = nil
-	}
-	words := slices.Concat([]string{"runnel"}, own, only, args[len(own):])
-	for i, word := range words {
-		words[i] = torture.ShellWord(word)
-	}
-	return strings.Join(words, " ")
 }

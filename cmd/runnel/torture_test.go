@@ -143,6 +143,7 @@ func TestTorturePassesAndCountsRepeats(t *testing.T) {
 	kit.Eq(t, "exit status after "+stdout+stderr, status, 0)
 	kit.Contains(t, stdout, "has passed 2 runs", " faults; raise --max-runs", `the Produce request with record 1 to 2 for "out"`)
 	kit.Contains(t, stderr, "two runs without a fault", "faults to try: 2")
+	kit.Contains(t, stdout, "not tried: a second instance; see --second-instance", "raise --partitions", "use --first-start")
 
 	stdout, _, status = f.run("correct", append(quick, "--max-runs", "2", "--exactly-once")...)
 	kit.Eq(t, "exit status", status, 1)
@@ -164,6 +165,30 @@ func TestTortureDeploys(t *testing.T) {
 	kit.Contains(t, stdout, `record: "milk"`, "After it was told to stop, the service committed offset 2 of in-0")
 	stdout, _, _ = f.run("hangs", append(flags, "--grace-time", "1s")...)
 	kit.Contains(t, stdout, "is killed, 1s after it was told to stop", "raise --grace-time")
+}
+
+// CI gets the coverage as JSON, and a JUnit file however the command ends.
+func TestTortureForCI(t *testing.T) {
+	f := newTortureFixture(t)
+	path := filepath.Join(filepath.Dir(f.input), "junit.xml")
+	junit := func() string { return string(kit.Must(os.ReadFile(path))(t)) }
+	flags := append(quick, "--junit", path, "--json", "--only", "crash-after:Produce:out:1")
+	stdout, _, _ := f.run("correct", flags...)
+	kit.Contains(t, stdout, `"tried":[{"fault":"crash-after","runs":1}],"runs_with_repeats":1,"not_covered":[{"name":"other-faults"`)
+	kit.Contains(t, junit(), `tests="1" failures="0" errors="0"`, `name="crash-after:Produce:out:1"`)
+
+	_, _, status := f.run("correct", append(flags, "--exactly-once")...)
+	kit.Eq(t, "exit status", status, 1)
+	kit.Contains(t, junit(), `<failure message="the service repeats a record">`, "replay: runnel torture")
+
+	f.run("correct", append(flags, "--input", "more=missing.txt")...)
+	kit.Contains(t, junit(), `tests="1" failures="0" errors="1"`, "missing.txt")
+
+	for path, want := range map[string]string{f.input: "would replace a file of --input", filepath.Join(path, "x"): "create the JUnit file"} {
+		_, stderr, status := f.run("correct", "--output", "out", "--junit", path)
+		kit.Eq(t, "exit status", status, 2)
+		kit.Contains(t, stderr, want)
+	}
 }
 
 // The scratch directory outlives a crash, and the check gets it and the output.
@@ -190,7 +215,7 @@ func TestTortureWithASecondInstance(t *testing.T) {
 	const others = "crash-before,crash-after,stall,deploy,lost-response,retriable-refusal,final-refusal,eviction"
 	stdout, stderr, status := newTortureFixture(t).run("correct", append(quick, "--second-instance", "--without", others)...)
 	kit.Eq(t, "exit status after "+stderr, status, 0)
-	kit.Eq(t, "report", stdout, "the service has passed 8 runs, each with a fault\n")
+	kit.Contains(t, stdout, "the service has passed 8 runs, each with a fault\ntried: 4 rebalance, 4 zombie\n")
 }
 
 // Ctrl-C ends the children of the service too, and removes the scratch directories.

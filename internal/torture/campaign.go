@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/internal/torture/verdict"
@@ -40,7 +40,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	defer ticking.Wait()
 	defer stopClock()
 
-	report := &Report{spell: config.Spell}
+	report := &Report{config: &c.config}
 	b, err := c.runClean(ctx, report)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	if len(faults) == 0 {
 		return nil, errors.New("there is no fault to try: all kinds are left out, or the service neither produces nor commits")
 	}
-	report.Planned = len(faults)
+	report.Planned, report.Gaps = len(faults), config.gaps(b, faults)
 	return report, c.tryAll(ctx, b, faults, report)
 }
 
@@ -89,91 +89,86 @@ var errFound = errors.New("another run has found a mistake")
 
 // tryAll tries the first Config.MaxRuns faults, and fills in the report.
 func (c *campaign) tryAll(ctx context.Context, b *baseline, faults []plan.Fault, report *Report) error {
-	var mu sync.Mutex // guards the report, passed, unreached and misfires
-	passed := map[plan.Fault]bool{}
-	var unreached []plan.Fault
-	var misfires []error
 	runs := min(len(faults), c.config.MaxRuns)
+	for _, fault := range faults[:runs] {
+		report.trials = append(report.trials, trial{planned: fault, fault: fault})
+	}
+	var mu sync.Mutex // guards the report and tried
+	tried := 0
 	c.showProgress(0, runs)
 	err := c.each(ctx, runs, func(ctx context.Context, i int) error {
-		a, err := c.try(ctx, b, faults[i])
+		began := time.Now()
+		t, err := c.try(ctx, b, faults[i])
 		if err != nil {
 			return err
 		}
+		t.planned, t.took = faults[i], time.Since(began)
 		mu.Lock()
 		defer mu.Unlock()
-		switch {
-		case a.finding != nil:
-			if report.Finding == nil {
-				report.Finding = a.finding
-			}
+		if t.outcome == found && report.Finding != nil { // the report has room for one
 			return errFound
-		case a.misfire != nil:
-			misfires = append(misfires, a.misfire)
-		case a.isUnreached:
-			unreached = append(unreached, a.fault)
-		default:
-			passed[a.fault] = true
-			report.Passed++
 		}
-		c.showProgress(report.Passed+len(unreached)+len(misfires), runs)
+		report.trials[i] = t
+		if t.outcome == found {
+			report.Finding = t.finding
+			return errFound
+		}
+		tried++
+		c.showProgress(tried, runs)
 		return nil
 	})
+	report.Passed = len(report.trialsWith(passed))
 	if report.Finding != nil {
 		if advice := c.config.sharingAdvice(); advice != "" {
 			report.notef("%s", advice)
 		}
 		return nil
 	}
-	report.Unreached = slices.DeleteFunc(slices.Clone(faults), func(f plan.Fault) bool { return !slices.Contains(unreached, f) })
-	report.Untried = untried(slices.DeleteFunc(faults, func(f plan.Fault) bool { return passed[f] || slices.Contains(unreached, f) }))
-	if err == nil && len(misfires) > 0 {
-		err = fmt.Errorf("%d of %d faults have never fired, so the service has not passed. The first: %w", len(misfires), runs, misfires[0])
+	report.noteLeftOver(faults)
+	if misfires := report.trialsWith(misfired); err == nil && len(misfires) > 0 {
+		err = fmt.Errorf("%d of %d faults have never fired, so the service has not passed. The first: %w",
+			len(misfires), runs, misfires[0].misfire)
 	}
 	if err == nil && report.Passed == 0 {
-		err = fmt.Errorf("no fault has fired, so the service has not passed. It has not reached %v", untried(unreached)[0])
+		err = fmt.Errorf("no fault has fired, so the service has not passed. It has not reached %v", untried(report.Unreached)[0])
 	}
 	return err
-}
-
-// attempt is the outcome of a fault. It has passed if only fault is set.
-type attempt struct {
-	fault   plan.Fault // as it has fired
-	finding *verdict.Finding
-	misfire error // why it has never fired
-	// isUnreached says that a right run has lacked the exchange of the fault. That is no misfire, since pools and pings vary.
-	isUnreached bool
 }
 
 // maxTries is how many runs a fault gets to fire.
 const maxTries = 3
 
 // try makes runs with a fault until it has fired.
-func (c *campaign) try(ctx context.Context, b *baseline, fault plan.Fault) (a attempt, _ error) {
+func (c *campaign) try(ctx context.Context, b *baseline, fault plan.Fault) (trial, error) {
+	t := trial{fault: fault, outcome: misfired}
 	for range maxTries {
 		res, err := c.execute(ctx, b, &fault)
 		if err != nil {
-			return a, err
+			return t, err
 		}
 		if res.hasFired {
 			finding, err := c.judge(ctx, b, res)
-			return attempt{fault: fault, finding: finding}, err
+			if finding != nil {
+				return trial{fault: fault, outcome: found, finding: finding}, err
+			}
+			return trial{fault: fault, outcome: passed, hasRepeats: res.HasRepeats(&c.rules, &b.Clean)}, err
 		}
 		if res.misfire != nil {
 			err := fmt.Errorf("%s: %w.\nIf the service cannot run twice, leave that out with %s",
 				fault.Describe(), res.misfire, c.config.Spell(verdict.SettingWithout, plan.SecondInstanceKinds...))
-			return attempt{misfire: res.withExit(err)}, nil
+			t.misfire = res.withExit(err)
+			return t, nil
 		}
 		if fault.IsAtDependency() && verdict.IsRight(&c.rules, &b.Clean, &res.Run) {
-			return attempt{fault: fault, isUnreached: true}, nil
+			return trial{fault: fault, outcome: unreached}, nil
 		}
-		a.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))
+		t.misfire = res.withExit(fmt.Errorf("%s: the service has not got that far in %d runs", fault.Describe(), maxTries))
 		// The number of some steps varies, such as those that flush a buffer. The last of them then stands in.
 		if reached := res.steps.Levels[fault.Series]; reached > 0 && c.config.Only == nil && verdict.IsRight(&c.rules, &b.Clean, &res.Run) {
 			fault.Mark = reached
 		}
 	}
-	return a, nil
+	return t, nil
 }
 
 // withExit adds the last exit of the service and its output to an error.

@@ -27,6 +27,8 @@
 //	exchange.go        an exchange with a dependency, on its way through the fault
 //	traffic.go         which exchanges are a sign of work, and which get faults
 //	report.go          the result
+//	coverage.go   what a pass has covered, and what not
+//	junit.go      the result for CI
 //	clock.go           time that passes more slowly on a busy machine
 //
 // # Invariants

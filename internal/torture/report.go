@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/internal/torture/verdict"
@@ -20,10 +21,54 @@ type Report struct {
 	Untried []Untried
 	// Unreached has the faults at exchanges that their runs did not have. They are not in Untried.
 	Unreached []plan.Fault
+	// Gaps are what the runs do not cover, even if all pass.
+	Gaps []Gap
 	// Notes are sentences about things that weaken or slow down the test.
 	Notes []string
 
-	spell func(verdict.Setting, ...string) string
+	config *Config
+	trials []trial // one for each fault within Config.MaxRuns
+}
+
+// trial is what has become of a planned fault.
+type trial struct {
+	planned plan.Fault
+	fault   plan.Fault // as it has fired
+	outcome outcome
+	took    time.Duration
+
+	hasRepeats bool
+	finding    *verdict.Finding
+	misfire    error // why it has never fired
+}
+
+type outcome int8
+
+const (
+	unfinished outcome = iota // a finding or an error has ended the runs
+	passed
+	found
+	misfired
+	// unreached means that a right run has lacked the exchange of the fault. That is no misfire, since pools and pings vary.
+	unreached
+)
+
+func (r *Report) trialsWith(o outcome) []trial {
+	return slices.DeleteFunc(slices.Clone(r.trials), func(t trial) bool { return t.outcome != o })
+}
+
+// noteLeftOver sets Unreached and Untried, from all planned faults.
+func (r *Report) noteLeftOver(faults []plan.Fault) {
+	isSettled := map[plan.Fault]bool{}
+	for _, t := range r.trials {
+		if t.outcome == unreached {
+			r.Unreached = append(r.Unreached, t.fault)
+		}
+		if t.outcome == unreached || t.outcome == passed {
+			isSettled[t.fault] = true
+		}
+	}
+	r.Untried = untried(slices.DeleteFunc(slices.Clone(faults), func(f plan.Fault) bool { return isSettled[f] }))
 }
 
 func (r *Report) notef(format string, args ...any) {
@@ -85,12 +130,13 @@ func (r *Report) Lines(replay string) []string {
 			runs = "1 run"
 		}
 		lines = append(lines, "the service has passed "+runs+" with a fault")
+		lines = append(lines, r.coverageLines()...)
 	}
 	switch {
 	case len(r.Untried) == 0:
 	case r.Planned > r.Passed+len(r.Unreached):
 		lines = append(lines, fmt.Sprintf("There are %d faults; raise %s to try all. Some or all were not tried at:",
-			r.Planned, r.spell(verdict.SettingMaxRuns)))
+			r.Planned, r.config.Spell(verdict.SettingMaxRuns)))
 	default:
 		lines = append(lines, "Some runs had fewer steps than the clean ones, so their fault came at their last step, and not at:")
 	}

@@ -3,6 +3,7 @@ package streamtest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -94,6 +95,10 @@ type Service struct {
 	// as long, and one without a fault fails if the service still writes that long after it has committed all input. Default: one minute,
 	// or three times Quiet if that is more.
 	Patience time.Duration
+
+	// JUnit, if set, is the path of a file that gets the result as JUnit XML, with a test case for each fault. It is replaced, also after
+	// a finding or an error, so give each call of TortureService its own.
+	JUnit string
 	// Grace is how long Run may take to return at FaultDeploy. Default: 5 s.
 	//
 	// The three durations pass more slowly while the machine is busy, as far as this process can tell.
@@ -158,8 +163,9 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 //
 // Two runs without a fault show the service's output and its requests. Each later run has a new broker, and one fault at one of those
 // requests. No record of the first runs may then be missing. A failure names the record, the fault, the requests around it, the likely
-// cause, and the command that repeats the run. The test also fails if the first two runs differ, or if a fault never fires.
-// That command names its fault in an environment variable, so give each call of TortureService a test or a subtest of its own.
+// cause if they show one, and the command that repeats the run. That command names its fault in an environment variable, so give each call
+// of TortureService a test or a subtest of its own. The test also fails if the first two runs differ, or if a fault never fires. A pass
+// logs what was tried, and what not.
 //
 // A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
 // graceful shutdown has no effect. Its members leave their groups at once, and Run is called again with another address. Its open
@@ -173,34 +179,45 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 // does not.
 func TortureService(t testing.TB, s Service, opts ...Option) {
 	t.Helper()
+	junit, err := torture.CreateJUnit(s.JUnit, t.Name())
+	if err != nil {
+		t.Fatalf("TortureService: %v", err)
+	}
+	report, err := s.torture(t, opts)
+	var replay string
+	if err == nil && report.Finding != nil {
+		replay = replayCommand(t, serviceFaultVariable+"="+torture.ShellWord(report.Finding.Fault.String()))
+	}
+	if err := junit.Finish(report, err, replay); err != nil {
+		t.Errorf("TortureService: %v", err)
+	}
+	switch {
+	case err != nil:
+		t.Fatalf("TortureService: %v", err)
+	case report.Finding != nil:
+		t.Fatalf("TortureService: %s", strings.Join(report.Lines(replay), "\n"))
+	default:
+		t.Logf("TortureService: %s", strings.Join(report.Lines(""), "\n"))
+	}
+}
+
+func (s Service) torture(t testing.TB, opts []Option) (*torture.Report, error) {
 	if s.Run == nil {
-		t.Fatalf("streamtest: TortureService needs Service.Run")
+		return nil, errors.New("it needs Service.Run")
 	}
 	config := s.config()
 	config.Server = *newConfig(opts).wireOptions()
 	if text := os.Getenv(serviceFaultVariable); text != "" {
 		fault, err := plan.ParseFault(text)
 		if err != nil {
-			t.Fatalf("streamtest: %s: %v", serviceFaultVariable, err)
+			return nil, fmt.Errorf("%s: %w", serviceFaultVariable, err)
 		}
 		config.Only = &fault
 	}
 	if config.IsVirtual {
 		ownBubbles.add(t)
 	}
-
-	config.Note = func(text string) { t.Logf("TortureService: %s", text) }
-
-	report, err := torture.Run(t.Context(), config)
-	if err != nil {
-		t.Fatalf("TortureService: %v", err)
-	}
-	if report.Finding == nil {
-		t.Logf("TortureService: %s", strings.Join(report.Lines(""), "\n"))
-		return
-	}
-	replay := replayCommand(t, serviceFaultVariable+"="+torture.ShellWord(report.Finding.Fault.String()))
-	t.Fatalf("TortureService: %s", strings.Join(report.Lines(replay), "\n"))
+	return torture.Run(t.Context(), config)
 }
 
 // defaultParallel lets the default number of runs be side by side. They mostly wait.
@@ -240,7 +257,8 @@ var fieldNames = map[verdict.Setting]string{
 	verdict.SettingCheck: "Check", verdict.SettingWithout: "Without", verdict.SettingMaxRuns: "MaxRuns",
 	verdict.SettingQuiet: "Quiet", verdict.SettingPatience: "Patience", verdict.SettingGrace: "Grace",
 	verdict.SettingOrdered: "Ordered", verdict.SettingFirstStart: "FirstStart", verdict.SettingBadRecords: "BadRecords",
-	verdict.SettingParallel: "Parallel", verdict.SettingBefore: "Before", verdict.SettingDependency: "Dependencies",
+	verdict.SettingSecondInstance: "Without",
+	verdict.SettingParallel:       "Parallel", verdict.SettingBefore: "Before", verdict.SettingDependency: "Dependencies",
 }
 
 // spellField writes a setting as a field of Service. All that have a value in messages are lists.

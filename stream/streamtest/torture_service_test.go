@@ -107,13 +107,20 @@ func (r *reportTrap) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// trapReport returns the report on a service, in one line.
+// coverageLines matches what a pass says of its coverage.
+var coverageLines = regexp.MustCompile(`(?m)^(tried|repeats|not tried): .*(\n  .*)*`)
+
+// trapReport returns the report on a service in one line, without its coverage.
 func trapReport(t *testing.T, s streamtest.Service, opts ...streamtest.Option) string {
+	return strings.Join(strings.Fields(coverageLines.ReplaceAllString(wholeReport(t, s, opts...), "")), " ")
+}
+
+func wholeReport(t *testing.T, s streamtest.Service, opts ...streamtest.Option) string {
 	trap := &reportTrap{TB: t}
 	var call sync.WaitGroup
 	call.Go(func() { streamtest.TortureService(trap, s, opts...) })
 	call.Wait()
-	return strings.Join(strings.Fields(trap.report), " ")
+	return trap.report
 }
 
 // reportOn is trapReport in virtual time. The runs are one after the other, so that the first finding is always the same.

@@ -13,6 +13,7 @@ const (
 	SettingOrdered
 	SettingFirstStart
 	SettingBadRecords
+	SettingSecondInstance
 	SettingIgnore
 	SettingCheck
 	SettingWithout

@@ -83,6 +83,11 @@ func IsRight(rules *Rules, clean *Clean, run *Run) bool {
 	return isComplete && (!rules.Ordered || run.Output.swapFrom(clean.Output) == nil)
 }
 
+// HasRepeats reports whether a run has some record more often than the clean runs. With a check, that is not known.
+func (r *Run) HasRepeats(rules *Rules, clean *Clean) bool {
+	return !rules.HasCheck && len(r.difference(clean).Repeated) > 0
+}
+
 // Judge returns nil if a run is right.
 func Judge(rules *Rules, clean *Clean, run *Run) *Finding {
 	if IsRight(rules, clean, run) {
