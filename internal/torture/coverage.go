@@ -47,7 +47,7 @@ func (c *Config) gaps(b *baseline, faults []plan.Fault) (gaps []Gap) {
 	without := slices.DeleteFunc(slices.Clone(c.Without), func(entry string) bool {
 		return isAlone && slices.Contains(plan.SecondInstanceKinds, entry)
 	})
-	add(len(without) > 0, "without", "%s, because of %s", strings.Join(without, ", "), name(verdict.SettingWithout))
+	add(len(without) > 0, "without", "the faults that are left out: %s", strings.Join(without, ", "))
 	return gaps
 }
 

@@ -31,7 +31,7 @@ not tried: a second instance, which needs real time
 not tried: a first start, without committed offsets; use Service.FirstStart
 not tried: bad records in the input; use Service.BadRecords
 not tried: the order of a key's records; use Service.Ordered
-not tried: stall:out, because of Service.Without
+not tried: the faults that are left out: stall:out
 There are `)
 
 		s = serviceOf(copies)
