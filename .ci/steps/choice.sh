@@ -50,7 +50,7 @@ suites=(
   sabotage "$crash_tested"
   kafka 'go.mod stream/cluster internal/client internal/workers/... internal/tool/move internal/test/realkafka'
   clients 'stream/wire/... internal/broker internal/kafka group txn internal/processor/placement internal/intercept internal/torture/...'
-  outbox 'stream/outbox/...'
+  outbox 'stream/outbox/... internal/test/realpostgres'
   remote 'go.mod stream/remote/... internal/copies/... cmd/runnel internal/test/realminio'
   browser 'stream/web internal/tool/pages'
   proxy 'stream/web internal/tool/pages'

@@ -11,5 +11,6 @@
 //	slowlink      a network link with a bandwidth, a delay and outages
 //	realkafka     starts and kills Apache Kafka brokers, and bridges one into virtual time
 //	realminio     starts and kills MinIO
+//	realpostgres  starts and kills PostgreSQL
 //	small         the tests of small packages, which share one binary
 package test

@@ -71,7 +71,7 @@ func TestEachPackageHasItsSteps(t *testing.T) {
 		var needed []string // the beginnings of the steps' names
 		switch {
 		case withinAny(pkg, "tests/costs", "tests/install", "tests/lint", "tests/repo"): // the step short always runs these
-		case withinAny(pkg, "tests", "examples", "bench/peers", "stream/outbox/drivers", "internal/test/realminio"):
+		case withinAny(pkg, "tests", "examples", "bench/peers", "stream/outbox/drivers", "internal/test/realminio", "internal/test/realpostgres"):
 			needed = []string{""}
 		case withinAny(pkg, "log", "index", "internal/storage", "internal/broker", "internal/queue", "internal/processor"):
 			needed = []string{"race:", "long:", "crash"}

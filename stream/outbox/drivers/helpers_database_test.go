@@ -20,13 +20,14 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realpostgres"
 	"github.com/runnelmq/runnel/stream/outbox"
 )
 
 var postgresBin = flag.String("postgres", "", "also test with the PostgreSQL whose programs are in this `directory`")
 
 var (
-	postgres *server // nil without -postgres
+	postgres *realpostgres.Server // nil without -postgres
 	schemas  atomic.Int64
 )
 
@@ -46,11 +47,11 @@ func runTests(m *testing.M) (err error) {
 		m.Run()
 		return nil
 	}
-	if postgres, err = startServer(*postgresBin); err != nil {
+	if postgres, err = realpostgres.Start(*postgresBin); err != nil {
 		return err
 	}
 	m.Run()
-	return postgres.remove()
+	return postgres.Remove()
 }
 
 // database is a file of SQLite, or a schema of PostgreSQL.
@@ -72,13 +73,13 @@ func newPostgres(t testing.TB) database {
 	}
 	schema := fmt.Sprint("test", schemas.Add(1))
 	runClient(t, nil, "psql", "-Xc", "CREATE SCHEMA "+schema)
-	return database{outbox.Postgres, schema, postgres.url() + "&search_path=" + schema}
+	return database{outbox.Postgres, schema, postgres.URL() + "&search_path=" + schema}
 }
 
 func runClient(t testing.TB, input []byte, program string, args ...string) []byte {
 	t.Helper()
 	var complaints bytes.Buffer
-	cmd := exec.Command(filepath.Join(postgres.bin, program), append(args, "-d", postgres.url())...)
+	cmd := exec.Command(filepath.Join(postgres.Bin, program), append(args, "-d", postgres.URL())...)
 	cmd.Stdin = bytes.NewReader(input)
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()

@@ -17,13 +17,14 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realpostgres"
 )
 
 var pgpoolProgram = flag.String("pgpool", "", "with -postgres, also test behind this `program` of Pgpool-II")
 
 // standby is a streaming replica of the tests' PostgreSQL, which applies each commit 50 ms late.
 type standby struct {
-	*server
+	*realpostgres.Server
 	db *sql.DB
 }
 
@@ -31,18 +32,18 @@ func startStandby(t *testing.T) standby {
 	if postgres == nil {
 		t.Skip("needs -postgres")
 	}
-	s := kit.Must(newServer(postgres.bin, func(s *server) error {
-		source := postgres.url()
-		if err := s.run("pg_basebackup", "-d", source, "-D", s.dir, "-R", "--checkpoint=fast", "--no-sync", "--no-manifest"); err != nil {
+	s := kit.Must(realpostgres.New(postgres.Bin, func(s *realpostgres.Server) error {
+		source := postgres.URL()
+		if err := s.Run("pg_basebackup", "-d", source, "-D", s.Dir, "-R", "--checkpoint=fast", "--no-sync", "--no-manifest"); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(s.dir, "postgresql.conf"), []byte("recovery_min_apply_delay = 50ms\n"), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(s.Dir, "postgresql.conf"), []byte("recovery_min_apply_delay = 50ms\n"), 0o600); err != nil {
 			return err
 		}
-		return s.onFreePort(s.start)
+		return s.OnFreePort(s.Start)
 	}))(t)
-	db := kit.Must(sql.Open("pgx", s.url()))(t)
-	t.Cleanup(func() { kit.Check(t, errors.Join(db.Close(), s.remove())) })
+	db := kit.Must(sql.Open("pgx", s.URL()))(t)
+	t.Cleanup(func() { kit.Check(t, errors.Join(db.Close(), s.Remove())) })
 	return standby{s, db}
 }
 
@@ -66,8 +67,8 @@ func (s standby) freeze(w *world) (thaw func()) {
 }
 
 // at returns the same database behind the port of another server.
-func (d database) at(s *server) database {
-	d.Source = strings.Replace(d.Source, fmt.Sprint(":", postgres.port), fmt.Sprint(":", s.port), 1)
+func (d database) at(s *realpostgres.Server) database {
+	d.Source = strings.Replace(d.Source, fmt.Sprint(":", postgres.Port), fmt.Sprint(":", s.Port), 1)
 	return d
 }
 
@@ -94,18 +95,18 @@ backend_weight1 = 1
 `
 
 // startPgpool puts Pgpool-II before the primary and a standby, with further lines for its configuration.
-func startPgpool(t *testing.T, replica standby, settings ...string) *server {
-	s := kit.Must(newServer(filepath.Dir(*pgpoolProgram), func(s *server) error {
-		return s.onFreePort(func() error {
-			file := filepath.Join(s.dir, "pgpool.conf")
-			text := fmt.Sprintf(pgpoolSettings, s.port, s.dir, postgres.port, replica.port) + strings.Join(settings, "\n") + "\n"
+func startPgpool(t *testing.T, replica standby, settings ...string) *realpostgres.Server {
+	s := kit.Must(realpostgres.New(filepath.Dir(*pgpoolProgram), func(s *realpostgres.Server) error {
+		return s.OnFreePort(func() error {
+			file := filepath.Join(s.Dir, "pgpool.conf")
+			text := fmt.Sprintf(pgpoolSettings, s.Port, s.Dir, postgres.Port, replica.Port) + strings.Join(settings, "\n") + "\n"
 			if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 				return err
 			}
-			return s.launch("successfully started", filepath.Base(*pgpoolProgram), "-n", "-f", file, "-F", os.DevNull)
+			return s.Launch("successfully started", filepath.Base(*pgpoolProgram), "-n", "-f", file, "-F", os.DevNull)
 		})
 	}))(t)
-	t.Cleanup(func() { kit.Check(t, s.remove()) })
+	t.Cleanup(func() { kit.Check(t, s.Remove()) })
 	return s
 }
 

@@ -64,16 +64,16 @@ func killRepeatedly(t *testing.T, v victim) {
 		p := startVictim(t, v)
 		p.readUntil("shipped", 1+random.IntN(40))
 		if v.Database.Dialect == outbox.Postgres && round%2 == 1 {
-			kit.Check(t, postgres.kill())
-			kit.Check(t, postgres.start())
+			kit.Check(t, postgres.Kill())
+			kit.Check(t, postgres.Start())
 			p.readUntil("ordered", 1+random.IntN(40))
 		}
 		acknowledged = append(acknowledged, p.kill()...)
 	}
 
 	if v.Database.Dialect == outbox.Postgres { // a backend of the killed process could still commit an order
-		kit.Check(t, postgres.kill())
-		kit.Check(t, postgres.start())
+		kit.Check(t, postgres.Kill())
+		kit.Check(t, postgres.Start())
 	}
 	v.Writers = 0
 	p := startVictim(t, v)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/realpostgres"
 	"github.com/runnelmq/runnel/stream"
 	typed "github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/outbox"
@@ -35,7 +36,7 @@ func TestPgpool(t *testing.T) {
 	replica := startStandby(t)
 	usual := startPgpool(t, replica, allReadsToStandby)
 	eager := startPgpool(t, replica, eagerPgpool...)
-	behind := func(t *testing.T, proxy *server, options string) *world {
+	behind := func(t *testing.T, proxy *realpostgres.Server, options string) *world {
 		w := newWorld(t, newPostgres(t))
 		w.database = w.at(proxy) // for the instances; the test's own statements still go to the primary
 		w.Source += options

@@ -72,7 +72,7 @@ func TestAnswersOfAStandby(t *testing.T) {
 }
 
 func (w *world) boxBehind(replica standby, splitsTransactions bool) *outbox.Outbox {
-	db := sql.OpenDB(naiveProxy{w.Source, w.at(replica.server).Source, splitsTransactions})
+	db := sql.OpenDB(naiveProxy{w.Source, w.at(replica.Server).Source, splitsTransactions})
 	w.t.Cleanup(func() {
 		w.stop()
 		kit.Check(w.t, db.Close())
@@ -81,7 +81,7 @@ func (w *world) boxBehind(replica standby, splitsTransactions bool) *outbox.Outb
 }
 
 func (w *world) boxOn(replica standby) *outbox.Outbox {
-	return outbox.New(w.connectWith(w.Source, w.at(replica.server).Source), w.config)
+	return outbox.New(w.connectWith(w.Source, w.at(replica.Server).Source), w.config)
 }
 
 func readsAreRepeatedInATransaction(w *world, replica standby) {

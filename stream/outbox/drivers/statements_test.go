@@ -29,7 +29,7 @@ func silenceable(t *testing.T) (port int, silence func()) {
 	var era atomic.Int64
 	forward := func(from net.Conn, born int64) {
 		defer from.Close()
-		to, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", postgres.port))
+		to, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", postgres.Port))
 		if err != nil {
 			return
 		}
@@ -54,7 +54,7 @@ func TestSilentConnection(t *testing.T) {
 	w := newWorld(t, newPostgres(t))
 	w.config.StatementTimeout = time.Second
 	port, silence := silenceable(t)
-	db := w.connectWith(fmt.Sprint(":", postgres.port), fmt.Sprint(":", port))
+	db := w.connectWith(fmt.Sprint(":", postgres.Port), fmt.Sprint(":", port))
 	w.relay = startRelay(outbox.New(db, w.config), w.eng)
 	w.send("a")
 	silence()
