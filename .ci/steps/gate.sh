@@ -96,12 +96,31 @@ step_peers() {
 # The examples that are servers, with the race detector.
 step_demos() { in_tests -count=1 ./install -run '^TestDemos$' -long; }
 
-# Kafka clients of other languages, against stream/wire.
-step_clients() {
-  local dir=${XDG_CACHE_HOME:-$HOME/.cache}/runnel-clients
-  stream/wire/interop/install.sh "$dir"
-  (cd stream/wire/interop && test_only -count=1 . -clients "$dir")
+# find_postgres sets postgres to the directory of PostgreSQL's programs. It takes a directory, into which it unpacks them if need be.
+find_postgres() {
+  local root=$1 programs=(/usr/lib/postgresql/*/bin/initdb)
+  if [ ! -x "${programs[-1]}" ]; then
+    .ci/postgres "$root" postgresql
+    programs=("$root"/usr/lib/postgresql/*/bin/initdb)
+  fi
+  postgres=${programs[-1]%/*}
+  LD_LIBRARY_PATH=$(printf '%s:' "$root"{,/usr}/lib/*-linux-gnu*)$root/usr/lib
+  export LD_LIBRARY_PATH
 }
+
+# with_clients takes a command that runs the tests of stream/wire/interop, and adds the flags for all clients and for PostgreSQL.
+with_clients() (
+  dir=${XDG_CACHE_HOME:-$HOME/.cache}/runnel-clients
+  stream/wire/interop/install.sh "$dir"
+  root=$(mktemp -d)
+  trap 'rm -r "$root"' EXIT
+  find_postgres "$root"
+  cd stream/wire/interop
+  "$@" -clients "$dir" -postgres "$postgres"
+)
+
+# Kafka clients of other languages, against stream/wire.
+step_clients() { with_clients test_only -count=1 .; }
 
 # unpack takes a Debian package and the path of a program in it, and puts that program on the PATH of the step.
 # Installing the package would start a server.
@@ -135,15 +154,9 @@ test_outbox() (
     .ci/postgres "$root" pgpool2
     pgpool=$root/usr/sbin/pgpool
   fi
-  programs=(/usr/lib/postgresql/*/bin/initdb)
-  if [ ! -x "${programs[-1]}" ]; then
-    .ci/postgres "$root" postgresql
-    programs=("$root"/usr/lib/postgresql/*/bin/initdb)
-  fi
-  LD_LIBRARY_PATH=$(printf '%s:' "$root"{,/usr}/lib/*-linux-gnu*)$root/usr/lib
-  export LD_LIBRARY_PATH
+  find_postgres "$root"
   cd stream/outbox/drivers
-  test_only -count=1 -tags sabotage . -postgres "${programs[-1]%/*}" -pgpool "$pgpool" "$@"
+  test_only -count=1 -tags sabotage . -postgres "$postgres" -pgpool "$pgpool" "$@"
 )
 
 # The outbox with SQLite, PostgreSQL and Pgpool-II, and its sabotage switches.

@@ -73,10 +73,7 @@ step_torture() {
 
 # Correct and wrong services on six clients, beside two processes that keep the cores busy.
 step_services() {
-  local dir=${XDG_CACHE_HOME:-$HOME/.cache}/runnel-clients
-  stream/wire/interop/install.sh "$dir"
-  cd stream/wire/interop
-  verbose -count=1 -run TestTorture -clients "$dir" -torture -torture.tries "$(size 20 1)" -torture.runs "$(size 1000 1)" \
+  with_clients verbose -count=1 -run TestTorture -torture -torture.tries "$(size 20 1)" -torture.runs "$(size 1000 1)" \
     -torture.busy "$(size 2 0)"
 }
 

@@ -7,8 +7,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 mkdir -p "$1"
 cd "$1"
 
-# python3-confluent-kafka is librdkafka's binding. The last four are kafka-python's codecs and checksum.
-packages=(kcat python3-confluent-kafka python3-kafka python3-snappy python3-lz4 python3-zstandard python3-crc32c)
+# python3-confluent-kafka is librdkafka's binding, and psycopg2 is for PostgreSQL. The last four are kafka-python's codecs and checksum.
+packages=(curl kcat python3-confluent-kafka python3-psycopg2 python3-kafka python3-snappy python3-lz4 python3-zstandard python3-crc32c)
 "$here/../../../.ci/apt-install" "${packages[@]}"
 
 npm install --prefix . --no-package-lock --no-audit --no-fund --ignore-scripts kafkajs@2.2.4

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,6 +36,9 @@ type tortured struct {
 	run  serviceFunc // for streamtest.TortureService, or
 	// program is a file in testdata, and its argument, for runnel torture.
 	program string
+	// sink, if set, is where the service writes to, in place of a topic. One in Go then has a ledger, in place of run.
+	sink   sinkKind
+	ledger *ledger
 
 	exactlyOnce bool
 	patience    time.Duration
@@ -115,7 +119,7 @@ func TestTorture(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	slots := make(chan struct{}, 4)
-	for _, s := range torturedServices {
+	for _, s := range slices.Concat(torturedServices, ledgerServices) {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
@@ -130,12 +134,16 @@ func (s tortured) prove(t *testing.T, programs *programs) {
 	switch {
 	case !s.isInGate && !*tortureAll:
 		t.Skip("needs -torture")
-	case s.run == nil && *clientsDir == "":
+	case s.program != "" && *clientsDir == "":
 		t.Skip("needs -clients")
 	}
-	try, goal := s.tryFunction, *tortureRuns
-	if s.run == nil {
-		try, goal = func(t *testing.T) string { return programs.try(t, s) }, max(goal/10, 1)
+	var server sink
+	if s.sink != "" {
+		server = startSink(t, s.sink)
+	}
+	try, goal := func(t *testing.T) string { return s.tryFunction(t, server) }, *tortureRuns
+	if s.program != "" {
+		try, goal = func(t *testing.T) string { return programs.try(t, s, server) }, max(goal/10, 1)
 	}
 	if s.finding != "" {
 		goal = *tortureTries
@@ -174,14 +182,18 @@ func (r *reportTrap) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-func (s tortured) tryFunction(t *testing.T) string {
+func (s tortured) tryFunction(t *testing.T, server sink) string {
 	trap := &reportTrap{TB: t}
 	var call sync.WaitGroup
 	call.Go(func() {
-		streamtest.TortureService(trap, streamtest.Service{
+		service := streamtest.Service{
 			Run: s.run, Input: map[string][]string{"orders": {"order 1", "order 2", "order 3", "order 4", "order 5", "order 6"}},
 			Output: []string{"invoices"}, ExactlyOnce: s.exactlyOnce, Without: s.without, Patience: s.patience,
-		})
+		}
+		if s.ledger != nil {
+			s.ledger.on(server, &service)
+		}
+		streamtest.TortureService(trap, service)
 	})
 	call.Wait()
 	return trap.report
@@ -201,7 +213,7 @@ func (p *programs) build(t *testing.T) {
 	}
 }
 
-func (p *programs) try(t *testing.T, s tortured) string {
+func (p *programs) try(t *testing.T, s tortured, server sink) string {
 	file, mode, _ := strings.Cut(s.program, " ")
 	service, parallel := python(file), "16"
 	switch filepath.Ext(file) {
@@ -211,8 +223,13 @@ func (p *programs) try(t *testing.T, s tortured) string {
 		service, parallel = java("Billing"), "3"
 	}
 	args := []string{"torture", "--input", "orders=orders.txt", "--group", "billing", "--output", "invoices", "--second-instance"}
+	service = append(service, mode)
+	if s.sink != "" {
+		args = append(args, "--dependency", "sink="+server.addr, "--before", server.before, "--check", server.check)
+		service = append(service, string(s.sink), "{sink}")
+	}
 	args = append(args, "--parallel", parallel, fmt.Sprint("--exactly-once=", s.exactlyOnce), "--")
-	cmd := exec.CommandContext(t.Context(), p.command, append(append(args, service...), mode)...)
+	cmd := exec.CommandContext(t.Context(), p.command, append(args, service...)...)
 	cmd.Dir = filepath.Join("testdata", "torture")
 	kit.Must(os.ReadDir(cmd.Dir))(t) // the test cache notices changes only to files that this process has looked at
 	nodePath := kit.Must(filepath.Abs(filepath.Join(*clientsDir, "node_modules")))(t)
