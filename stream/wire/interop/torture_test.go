@@ -43,6 +43,7 @@ type tortured struct {
 	exactlyOnce bool
 	patience    time.Duration
 	without     []streamtest.Fault
+	ask         func(*streamtest.Service) // if set, changes the settings of a service in Go
 	// finding matches the report on a wrong service, without its line breaks. It is "" for a correct service.
 	finding  string
 	isInGate bool
@@ -119,7 +120,7 @@ func TestTorture(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	slots := make(chan struct{}, 4)
-	for _, s := range slices.Concat(torturedServices, ledgerServices) {
+	for _, s := range slices.Concat(torturedServices, servicesOnRequest, ledgerServices) {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
@@ -192,6 +193,9 @@ func (s tortured) tryFunction(t *testing.T, server sink) string {
 		}
 		if s.ledger != nil {
 			s.ledger.on(server, &service)
+		}
+		if s.ask != nil {
+			s.ask(&service)
 		}
 		streamtest.TortureService(trap, service)
 	})
