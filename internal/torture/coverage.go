@@ -121,7 +121,7 @@ func (r *Report) coverageLines() []string {
 	for _, t := range r.Tried() {
 		kinds = append(kinds, fmt.Sprintf("%d %s", t.Runs, t.Kind))
 	}
-	lines := verdict.Wrap("tried: " + strings.Join(kinds, ", "))
+	lines := []string{"tried: " + strings.Join(kinds, ", ")}
 
 	once := r.config.Spell(verdict.SettingExactlyOnce)
 	switch runs, isKnown := r.RunsWithRepeats(); {

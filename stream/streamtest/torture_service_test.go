@@ -108,7 +108,7 @@ func (r *reportTrap) Fatalf(format string, args ...any) {
 }
 
 // coverageLines matches what a pass says of its coverage.
-var coverageLines = regexp.MustCompile(`(?m)^(tried|repeats|not tried): .*(\n  .*)*`)
+var coverageLines = regexp.MustCompile(`(?m)^(tried|repeats|not tried): .*`)
 
 // trapReport returns the report on a service in one line, without its coverage.
 func trapReport(t *testing.T, s streamtest.Service, opts ...streamtest.Option) string {

@@ -54,7 +54,7 @@ type Finding struct {
 func (f *Finding) Lines() []string {
 	lines := []string{headlines[f.Problem]}
 	if f.Symptom != "" {
-		lines = append(lines, Wrap(f.Symptom)...)
+		lines = append(lines, wrap(f.Symptom)...)
 	}
 	if len(f.Records) > 0 {
 		lines = append(lines, "record: "+quoteFirst(f.Records))
@@ -76,14 +76,14 @@ func (f *Finding) Lines() []string {
 	if f.Cause == "" {
 		return lines
 	}
-	return append(lines, Wrap("likely cause: "+f.Cause)...)
+	return append(lines, wrap("likely cause: "+f.Cause)...)
 }
 
-// lineWidth is the width in bytes at which Wrap breaks a text.
+// lineWidth is the width in bytes at which wrap breaks a text.
 const lineWidth = 110
 
-// Wrap breaks a text between words, and indents the later lines.
-func Wrap(text string) (lines []string) {
+// wrap breaks a text between words, and indents the later lines.
+func wrap(text string) (lines []string) {
 	line := ""
 	for i, word := range strings.Split(text, " ") {
 		switch {
