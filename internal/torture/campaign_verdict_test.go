@@ -292,7 +292,8 @@ func TestCauses(t *testing.T) {
 			events: events{fetch(), struck(commit(1)), restart(), fetch(), commit(2)},
 		},
 		{
-			name: "a check after all was committed", rules: checked, check: wrong, problem: verdict.FailsCheck, cause: "no input was delivered again",
+			name: "a check after all was committed", rules: checked, check: wrong, problem: verdict.FailsCheck,
+			cause:  "no input was delivered again",
 			events: events{fetch(), struck(commit(2)), restart()},
 		},
 		{
@@ -333,7 +334,10 @@ func TestVerdictsOnOrder(t *testing.T) {
 		{name: "a loss comes first", output: "k:b k:a", problem: verdict.Loses},
 		{name: "no requests", output: "k:b k:a k:b l:c d e", problem: verdict.Reorders},
 		{name: "a pool", events: events{struck(produce("k:b", ok)), produce("k:a", ok)}, cause: "pool of workers"},
-		{name: "a retry", events: events{struck(produce("k:a", verdict.Refused)), produce("k:b", ok), produce("k:a", ok)}, cause: "not idempotent"},
+		{
+			name: "a retry", cause: "not idempotent",
+			events: events{struck(produce("k:a", verdict.Refused)), produce("k:b", ok), produce("k:a", ok)},
+		},
 		{
 			name: "a retry of the service", cause: "before it tried again",
 			events: events{struck(idempotent(produce("k:a", verdict.Refused))), produce("k:b", ok), produce("k:a", ok)},

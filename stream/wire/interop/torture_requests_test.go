@@ -29,7 +29,10 @@ var servicesOnRequest = []tortured{
 	{name: "franz-go/overtakes", run: withFranz(overtakes, manual), ask: askForOrder, finding: "changes the order.*likely cause: The earlier"},
 	{name: "franz-go/skips-poll", run: checksOrders(skipsPoll), ask: askForBadRecords, finding: loses + ".*whole batch"},
 	{name: "franz-go/exits-at-garbage", run: checksOrders(exits), ask: askForBadRecords, finding: "gets stuck.*gets the bad record again"},
-	{name: "franz-go/starts-at-the-end", run: withFranz(commitsLast, manual, startsAtTheEnd), ask: askForFirstStart, finding: loses + ".*earliest"},
+	{
+		name: "franz-go/starts-at-the-end", run: withFranz(commitsLast, manual, startsAtTheEnd), ask: askForFirstStart,
+		finding: loses + ".*earliest",
+	},
 	{name: "sarama/starts-at-the-end", run: saramaService{}.run, ask: askForFirstStart, finding: loses + ".*earliest"},
 	{name: "franz-go/counts-twice", run: countsTwice(), finding: "writes other records.*counted a record twice"},
 	{name: "franz-go/commits-after-refusal", run: ignoresErrorsInTransaction, finding: loses + ".*committed a transaction without it"},
