@@ -40,7 +40,7 @@ type supervisor struct {
 
 // supervise keeps an instance running until the run is over.
 func (r *run) supervise() (verdict.Ending, error) {
-	s := &supervisor{run: r, readAfter: -1, checkedAfter: -1}
+	s := &supervisor{run: r, readAfter: -1, checkedAfter: -1, uncommittedAt: r.clock.now()}
 	for limit := r.clock.now() + verdict.RunLimit*r.config.Patience + r.config.Grace; r.clock.now() < limit; {
 		if err := r.startIfDown(); err != nil {
 			return verdict.NotEnded, err

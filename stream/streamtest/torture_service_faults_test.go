@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -316,5 +318,36 @@ func TestCleanRunsExplainThemselves(t *testing.T) {
 				t.Errorf("%q has taken %v", trap.report, took)
 			}
 		})
+	}
+}
+
+// The time of one clean run does not count against the other.
+func TestQuickCleanRunAfterASlowOne(t *testing.T) {
+	var starts atomic.Int64
+	s := only(serviceOf(copies, kgo.ProducerLinger(0)), streamtest.FaultStall)
+	run := s.Run
+	s.Run = func(ctx context.Context, addr string) error {
+		if starts.Add(1) == 1 {
+			kit.Pause(ctx, 59*time.Second)
+		}
+		return run(ctx, addr)
+	}
+	kit.Contains(t, reportOn(t, s), "TortureService: the service has passed")
+}
+
+// The exchange at which a deploy comes is served, so a service that finishes its record does no work twice.
+func TestDeployAtADependency(t *testing.T) {
+	kit.Slow(t)
+	t.Setenv("RUNNEL_SERVICE_FAULT", "deploy:Exchange:db:1")
+	for isCorrect, want := range map[bool]string{true: "has passed 3", false: commitsAtTheStop} {
+		s := postingService(t)
+		s.Run = leavesItsPoll(isCorrect, func(ctx context.Context, _ *kgo.Client, value string) error {
+			response, err := http.Post("http://"+streamtest.DependencyAddr(ctx, "db"), "text/plain", strings.NewReader(value))
+			if err != nil {
+				return err
+			}
+			return response.Body.Close()
+		}).Run
+		kit.Contains(t, trapReport(t, s), want)
 	}
 }
