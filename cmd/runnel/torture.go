@@ -54,7 +54,7 @@ not a daemon or a container. Except in a first start, its group starts at offset
 The broker accepts PLAIN and OAUTHBEARER with any credentials, and has no TLS.
 
 A deploy signals the process group, and serves the service until its processes have exited and closed their output.
-It also comes at each exchange with a dependency, and in the first 100 ms after the first input. Windows has no
+It also comes at each exchange with a dependency, and in the middle of the first poll. Windows has no
 SIGTERM, so deploys are left out there. An open transaction of an instance that has ended is aborted once its
 successor has come to rest.
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/intercept"
 	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/internal/torture/verdict"
 )
@@ -28,10 +29,7 @@ func (in *Instance) deploy(e *verdict.Event) {
 func (in *Instance) deployInPoll() {
 	r := in.run
 	r.mu.Lock()
-	isDue := r.fault != nil && r.fault.Step == plan.Poll && r.phase == beforeFault && r.counter.StartLevels != nil
-	if isDue {
-		r.phase = inFault
-	}
+	isDue := r.counter.StartLevels != nil && r.beginFaultAt(plan.Poll)
 	r.mu.Unlock()
 	switch {
 	case !isDue:
@@ -44,6 +42,29 @@ func (in *Instance) deployInPoll() {
 			in.killAfterGrace()
 		})
 	}
+}
+
+// deployAtRefetch notes a Fetch that is the step plan.Refetch, and starts a deploy if that is the run's fault.
+func (in *Instance) deployAtRefetch(fetch intercept.Request) {
+	r := in.run
+	r.mu.Lock()
+	if r.counter.StartLevels != nil && slices.ContainsFunc(fetch.Topics, r.isInput) {
+		r.counter.Refetches = true
+	}
+	isDue := r.counter.Refetches && r.beginFaultAt(plan.Refetch)
+	r.mu.Unlock()
+	if isDue {
+		in.deploy(nil)
+	}
+}
+
+// beginFaultAt reports whether the run's fault is at this kind of step and has not begun. It then begins. mu is held.
+func (r *run) beginFaultAt(step plan.Step) bool {
+	if r.fault == nil || r.fault.Step != step || r.phase != beforeFault {
+		return false
+	}
+	r.phase = inFault
+	return true
 }
 
 // tellToStop fires the fault of the run. e is its step, or nil if it has none.

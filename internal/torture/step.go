@@ -90,6 +90,9 @@ func (i interceptor) Intercept(x *intercept.Exchange) error {
 	if !in.strikeBefore(kind) {
 		return intercept.ErrDisconnect
 	}
+	if x.Kind == intercept.Fetch {
+		in.deployAtRefetch(x.Request)
+	}
 	var answer intercept.Answer
 	var err error
 	if kind == plan.RetriableRefusal || kind == plan.FinalRefusal {

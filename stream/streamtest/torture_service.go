@@ -116,7 +116,8 @@ const (
 	FaultCrashAfter Fault = "crash-after"
 	// FaultDeploy ends the context of Service.Run before the response. The broker, State.Do and the dependencies serve the instance until
 	// Run has returned, and it crashes if that takes longer than Service.Grace. Run is then called again. A deploy also comes at each
-	// exchange, and at four moments in the first 100 ms after the first input, when the service may be between the records of a poll.
+	// exchange, and when the service may be between the records of its first poll: at its next Fetch, and at three moments in the
+	// first 100 ms.
 	FaultDeploy Fault = "deploy"
 	// FaultLostResponse closes the connection in place of the response. State.Do makes its change, and returns an error.
 	FaultLostResponse Fault = "lost-response"

@@ -196,7 +196,7 @@ func TestDeployBetweenRequests(t *testing.T) {
 		return withWholePolls(func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error {
 			var batch []*kgo.Record
 			for len(batch) < len(records) && !isStopping() {
-				time.Sleep(5 * time.Millisecond)
+				time.Sleep(7 * time.Millisecond)
 				batch = append(batch, kgo.SliceRecord(records[len(batch)].Value))
 			}
 			if err := c.ProduceSync(ctx, batch...).FirstErr(); err != nil {
@@ -209,7 +209,9 @@ func TestDeployBetweenRequests(t *testing.T) {
 		})
 	}
 	kit.Contains(t, reportOn(t, collects(true)), "TortureService: the service has passed")
-	fails(t, collects(false), "fault: a deploy at millisecond 3 after the first input", commitsAtTheStop, "deploy:Poll::3")
+	fails(t, collects(false), "fault: a deploy at the next Fetch request after the first input", commitsAtTheStop, "deploy:Refetch::1")
+	t.Setenv("RUNNEL_SERVICE_FAULT", "deploy:Poll::10")
+	fails(t, collects(false), "fault: a deploy at millisecond 10 after the first input", commitsAtTheStop)
 }
 
 // State.Do works until the service has ended.

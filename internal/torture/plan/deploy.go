@@ -8,6 +8,10 @@ const Deploy Kind = "deploy"
 // a signal.
 const Poll Step = "Poll"
 
+// Refetch is the first Fetch for the input after the one that has got some. franz-go and the Java client send it when they hand over the
+// records, however busy the machine is. Its only mark is 1.
+const Refetch Step = "Refetch"
+
 // pollMarks have to come after the client has handed over the records, and before the service has begun the last. They are spread widely,
-// since no request shows either moment.
-var pollMarks = []int64{1, 3, 20, 100}
+// since most clients show neither moment.
+var pollMarks = []int64{1, 10, 100}

@@ -90,6 +90,7 @@ var kindsAt = map[Step][]Kind{
 	Exchange:  slices.Concat(exchangeKinds, []Kind{Deploy}),
 	Input:     InputKinds,
 	Poll:      {Deploy},
+	Refetch:   {Deploy},
 	Produce:   requestKinds,
 	Commit:    {CrashAfter, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
 	TxnCommit: {CrashAfter, FinalRefusal, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie},
@@ -185,6 +186,8 @@ func (s Series) Describe(marks string) string {
 		return fmt.Sprintf("record %s of %q", marks, s.Name)
 	case Exchange:
 		return fmt.Sprintf("exchange %s with %q", marks, s.Name)
+	case Refetch:
+		return "the next Fetch request after the first input"
 	case Poll:
 		return fmt.Sprintf("millisecond %s after the first input", marks)
 	case EndTxn:

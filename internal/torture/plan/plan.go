@@ -16,6 +16,7 @@ type Steps struct {
 	StartLevels map[Series]int64
 
 	JoinsGroup     bool
+	Refetches      bool     // it has made the step Refetch
 	Unacknowledged []string // the topics to which it produces with acks=0
 }
 
@@ -34,6 +35,9 @@ func Common(first, second Steps) Steps {
 	}
 	if len(common.Marks) > 0 {
 		common.Marks[Series{Step: Poll}] = slices.Clone(pollMarks)
+		if first.Refetches && second.Refetches {
+			common.Marks[Series{Step: Refetch}] = []int64{1}
+		}
 	}
 	for _, levels := range []map[Series]int64{first.StartLevels, second.StartLevels} {
 		for series, level := range levels {
