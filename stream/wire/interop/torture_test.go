@@ -59,7 +59,7 @@ var manual = kgo.DisableAutoCommit()
 // allCrashes are the faults after which a service has lost its memory, or may exit.
 var allCrashes = []streamtest.Fault{
 	streamtest.FaultCrashBefore, streamtest.FaultCrashAfter, streamtest.FaultStall, streamtest.FaultFinalRefusal,
-	streamtest.FaultEviction, streamtest.FaultRebalance, streamtest.FaultZombie,
+	streamtest.FaultDeploy, streamtest.FaultEviction, streamtest.FaultRebalance, streamtest.FaultZombie,
 }
 
 var torturedServices = []tortured{
@@ -120,7 +120,7 @@ func TestTorture(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	slots := make(chan struct{}, 4)
-	for _, s := range slices.Concat(torturedServices, servicesOnRequest, ledgerServices) {
+	for _, s := range slices.Concat(torturedServices, servicesOnRequest, ledgerServices, restartedServices) {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
