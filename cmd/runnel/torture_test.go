@@ -90,7 +90,7 @@ func actAtSignal(mode, broker string) {
 		}
 	}
 	if mode == "hangs" {
-		time.Sleep(time.Hour)
+		select {} // until it is killed
 	}
 	os.Exit(0)
 }

@@ -218,6 +218,7 @@ func (s Service) torture(t testing.TB, opts []Option) (*torture.Report, error) {
 	if config.IsVirtual {
 		ownBubbles.add(t)
 	}
+	config.Note = func(text string) { t.Logf("TortureService: %s", text) }
 	return torture.Run(t.Context(), config)
 }
 
