@@ -4,7 +4,7 @@
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
   fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
-  command flink jitter torture services leakprofile jsonv2 install allsystems architectures wine packaging fuzzing)
+  command flink jitter torture services leakprofile nojsonv2 install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
 
@@ -86,9 +86,9 @@ step_fuzzing() {
   return "$failed"
 }
 
-step_leakprofile() { GOEXPERIMENT=goroutineleakprofile test_only ./internal/base/callctx -count "$(size 100 1)"; }
+step_leakprofile() { test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
-step_jsonv2() { GOEXPERIMENT=jsonv2 test_only ./internal/base/exactjson ./stream/state ./stream/job; }
+step_nojsonv2() { GOEXPERIMENT=nojsonv2 test_only ./internal/base/exactjson ./stream/state ./stream/job; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 

@@ -18,7 +18,7 @@ concurrency:
 
 env:
   # The oldest Go that Runnel supports, as in go.mod.
-  GO_VERSION: "1.26"
+  GO_VERSION: "1.27"
 
 jobs:
   gate:

@@ -13,7 +13,7 @@ concurrency:
 
 env:
   # The oldest Go that Runnel supports, as in go.mod.
-  GO_VERSION: "1.26"
+  GO_VERSION: "1.27"
 
 jobs:
   # The script has the only list of the steps.

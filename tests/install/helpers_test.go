@@ -39,8 +39,8 @@ func newProject(t *testing.T) project {
 		p.write(script, readFile(t, script))
 		kit.Check(t, os.Chmod(filepath.Join(p.dir, script), 0o755))
 	}
-	p.write("go.mod", "module "+module+"\n\ngo 1.26.0\n")
-	p.write(adapterMod, fmt.Sprintf("module %[1]s/stream/adapter\n\ngo 1.26.0\n\nreplace %[1]s => ../..\n\nrequire %[1]s v0.0.0\n", module))
+	p.write("go.mod", "module "+module+"\n\ngo 1.27.0\n")
+	p.write(adapterMod, fmt.Sprintf("module %[1]s/stream/adapter\n\ngo 1.27.0\n\nreplace %[1]s => ../..\n\nrequire %[1]s v0.0.0\n", module))
 	p.write("stream/adapter/adapter.go", fmt.Sprintf("package adapter\n\nimport _ %q\n", module+"/stream"))
 	p.git("init", "--initial-branch", branch)
 	p.commit()

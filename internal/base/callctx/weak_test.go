@@ -1,8 +1,6 @@
-//go:build goexperiment.goroutineleakprofile || go1.27
-
 package callctx
 
-// The other tests of this package are in internal/test/small. These need a GOEXPERIMENT in Go 1.26, which rebuilds all that they import.
+// The other tests of this package are in internal/test/small. These read a profile of all goroutines, so they need a process of their own.
 
 import (
 	"context"
