@@ -20,11 +20,11 @@ type textlessError struct{}
 
 func (textlessError) Error() string { panic("no text") }
 
-// unstorable fails with nilPathError as a step's value, and as a job's arguments.
+// unstorable fails with a textlessError as a step's value, and as a job's arguments.
 type unstorable struct{}
 
-func (unstorable) MarshalJSON() ([]byte, error) { return nil, nilPathError }
-func (*unstorable) UnmarshalJSON([]byte) error  { return nilPathError }
+func (unstorable) MarshalJSON() ([]byte, error) { return nil, textlessError{} }
+func (*unstorable) UnmarshalJSON([]byte) error  { return textlessError{} }
 
 // An error whose methods panic means what any other would mean in its place.
 func TestBrokenErrorChangesNoOutcome(t *testing.T) {

@@ -20,7 +20,9 @@ func (m money) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(js
 
 func (m *money) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	token, err := d.ReadToken()
-	m.cents = token.Int()
+	if err == nil {
+		m.cents, err = token.Int()
+	}
 	return err
 }
 

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"unicode/utf8"
@@ -32,10 +33,11 @@ func (t *Text) UnmarshalJSON(b []byte) error {
 		return json.Unmarshal(b, (*string)(t))
 	}
 	var v binaryText
-	if err := json.Unmarshal(b, &v); err != nil {
-		return err
+	err := json.Unmarshal(b, &v)
+	if illegal, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		return illegal // without the names of Go's types
 	}
-	if v.Base64 == nil {
+	if err != nil || v.Base64 == nil {
 		return errors.New(`want a string or {"base64": "…"}`)
 	}
 	*t = Text(v.Base64)
