@@ -154,7 +154,8 @@ func withWholePolls(handle func(ctx context.Context, c *kgo.Client, records []*k
 	s := serviceOf(nil)
 	s.Run = func(ctx context.Context, addr string) error {
 		return serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
-			records = append(records, c.PollFetches(nil).Records()...) // nil takes what is buffered
+			//lint:ignore SA1012 a nil context takes what is buffered
+			records = append(records, c.PollFetches(nil).Records()...)
 			graceful, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 			defer cancel()
 			return handle(graceful, c, records, func() bool { return ctx.Err() != nil })

@@ -28,7 +28,8 @@ func withOneKey(s streamtest.Service) streamtest.Service {
 // inWorkers returns a handler that gives each record of the input to a worker, which begins after a delay.
 func inWorkers(delay func(r *kgo.Record) time.Duration) handler {
 	return func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
-		records = append(records, c.PollRecords(nil, 2).Records()...) // nil takes only what is buffered
+		//lint:ignore SA1012 a nil context takes only what is buffered
+		records = append(records, c.PollRecords(nil, 2).Records()...)
 		errs := make([]error, len(records))
 		var workers sync.WaitGroup
 		for i, r := range records {

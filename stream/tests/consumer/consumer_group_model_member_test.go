@@ -210,6 +210,9 @@ func (m *stepMember) round() bool {
 		if topics, m.nextTopics = m.nextTopics, nil; topics != nil && !stop {
 			m.g.tell("%s subscribes to %v, regexp %v", m.name, topics, m.regexp)
 			m.topics, m.announced = topics, false
+			if m.reads == "Poll" { // only the next Poll would finish the records of the last one
+				clear(m.finished)
+			}
 		}
 	})
 	switch {
