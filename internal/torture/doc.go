@@ -27,15 +27,16 @@
 //	exchange.go        an exchange with a dependency, on its way through the fault
 //	traffic.go         which exchanges are a sign of work, and which get faults
 //	report.go          the result
-//	coverage.go   what a pass has covered, and what not
-//	junit.go      the result for CI
+//	coverage.go        what a pass has covered, and what not
+//	junit.go           the result for CI
 //	clock.go           time that passes more slowly on a busy machine
 //
 // # Invariants
 //
 //   - Once an instance has crashed, no later request or State.Do of it changes a record, an offset, a group or the state. Its
 //     proxies pass nothing on.
-//   - The open transaction of a crashed instance is aborted once its successor has come to rest, and always before the verdict.
+//   - The open transaction of a crashed instance is aborted once its successor has come to rest or has had ample time, and always
+//     before the verdict.
 //   - A run passes only if its fault has fired.
 //   - A run passes as soon as it can, but fails for a missing record only after the service has been at rest for a while.
 package torture

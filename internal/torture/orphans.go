@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/intercept"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -16,7 +17,10 @@ import (
 // after the restart. No run can wait for that timeout, so it aborts them once the successor has come to rest. run.mu guards the fields.
 type orphans struct {
 	open    []orphan
-	aborted []string // transactional ids
+	leftAt  time.Duration // the last of them, by the clock
+	aborted []string      // transactional ids
+	// hasForgivenExits says that an abort has reset run.exitsInARow. Only the first does, since a service may leave one at each exit.
+	hasForgivenExits bool
 	// isUnwanted says that the successor has shown that it does not mean to commit them: it waits for their offsets to be settled, or has
 	// committed a transaction of its own.
 	isUnwanted bool
@@ -41,7 +45,7 @@ func (in *Instance) leaveTxns() {
 		if d, err := r.engine.broker.Transactions.Txn(id); err == nil && d.State == txn.Ongoing {
 			r.mu.Lock()
 			r.orphans.open = append(r.orphans.open, orphan{d, in})
-			r.orphans.isUnwanted = false
+			r.orphans.leftAt, r.orphans.isUnwanted = r.clock.now(), false
 			r.mu.Unlock()
 		}
 	}
@@ -59,15 +63,24 @@ func (o *orphans) noteAnswer(request intercept.Request, code intercept.Code) {
 	}
 }
 
-// areOrphansDue reports whether the successor has come to rest.
+// areOrphansDue reports whether the successor has come to rest, or has had ample time. One that waits for an orphan may never rest, as
+// when it reads its own heartbeats meanwhile.
 func (r *run) areOrphansDue() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := &r.orphans
-	if o.isPatient {
+	age := r.clock.now() - o.leftAt
+	switch {
+	case len(o.open) == 0:
+		return false
+	case age >= r.config.Patience+idleTime:
+		return true
+	case o.isPatient:
 		return (r.isReading || o.isUnwanted) && r.rest() >= r.config.Quiet+idleTime
+	case o.isUnwanted && (r.rest() >= settleTime || age >= idleTime):
+		return true
 	}
-	return (o.isUnwanted && r.rest() >= settleTime) || (r.isReading && r.hasRested(r.config.Quiet, r.config.Quiet))
+	return r.isReading && r.hasRested(r.config.Quiet, r.config.Quiet)
 }
 
 // abortOrphans aborts the orphans that are still open, and reports whether there were any.
@@ -79,14 +92,15 @@ func (r *run) abortOrphans() (hasAborted bool, _ error) {
 
 	broker := r.engine.broker
 	for _, o := range open {
-		if d, err := broker.Transactions.Txn(o.ID); err != nil || d.State != txn.Ongoing || d.Producer != o.Producer || d.Started != o.Started {
+		d, err := broker.Transactions.Txn(o.ID)
+		if err != nil || d.State != txn.Ongoing || d.Producer != o.Producer || d.Started != o.Started {
 			continue
 		}
 		r.mu.Lock()
 		r.orphans.aborted = append(r.orphans.aborted, o.ID) // before a commit can fail because of it
 		r.mu.Unlock()
 		// Unlike a new epoch for the id, this cannot fence a successor that takes the id over at the same moment.
-		_, err := broker.Transactions.EndTxn(context.Background(), txn.EndRequest{ID: o.ID, Producer: o.Producer})
+		_, err = broker.Transactions.EndTxn(context.Background(), txn.EndRequest{ID: o.ID, Producer: o.Producer})
 		switch {
 		case err == nil:
 			hasAborted = true
@@ -105,7 +119,9 @@ func (r *run) noteAbort(o orphan) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.remark(o.owner, "has left a transaction open, which is now aborted as at its timeout")
-	r.exitsInARow = 0
+	if !r.orphans.hasForgivenExits {
+		r.exitsInARow, r.orphans.hasForgivenExits = 0, true
+	}
 	r.changes++
 	r.noteActivity()
 }

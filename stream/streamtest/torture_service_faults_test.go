@@ -69,6 +69,51 @@ func TestOpenTransactionCostsLittleTime(t *testing.T) {
 	}
 }
 
+// reportsWithin requires a report that has some parts, and comes within a virtual time.
+func reportsWithin(t *testing.T, limit time.Duration, s streamtest.Service, parts ...string) {
+	t.Helper()
+	onOneThread(t)
+	synctest.Test(t, func(t *testing.T) {
+		s.Parallel = 1
+		began := time.Now()
+		kit.Contains(t, trapReport(t, s), parts...)
+		if took := time.Since(began); took > limit {
+			t.Errorf("the verdict takes %v", took)
+		}
+	})
+}
+
+// The abort of an open transaction gives the successor a fresh start, but not if each instance leaves one.
+func TestServiceThatAlwaysExitsInATransaction(t *testing.T) {
+	s := serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+		return errors.Join(c.BeginTransaction(), write(ctx, c, string(records[0].Value)), errors.New("no rate"))
+	}, kgo.TransactionalID("t"))
+	reportsWithin(t, time.Minute, s, "exits again and again: no rate")
+}
+
+// A successor that waits for the offsets of an open transaction may never rest, as when it reads its own heartbeats.
+func TestOpenTransactionBesideHeartbeats(t *testing.T) {
+	s := transactional(kgo.TransactionTimeout(15 * time.Minute))
+	run := s.Run
+	s.OtherTopics = []string{"heartbeats"}
+	s.Run = func(ctx context.Context, addr string) error {
+		c, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.Dialer(streamtest.DialService(ctx)), kgo.ConsumeTopics("heartbeats"))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		go func() {
+			for kit.Pause(ctx, 500*time.Millisecond) {
+				c.Produce(ctx, &kgo.Record{Topic: "heartbeats"}, nil)
+				c.PollFetches(ctx)
+			}
+		}()
+		return run(ctx, addr)
+	}
+	t.Setenv("RUNNEL_SERVICE_FAULT", "crash-before:EndTxn::3")
+	reportsWithin(t, 30*time.Second, s, "has passed 1 run")
+}
+
 // twoPhaseSink works as the sink of Flink does. It stores each open transaction in a checkpoint, and then commits it. After a start it
 // commits that of the last checkpoint, beside its consumer and after a delay.
 func twoPhaseSink(delay time.Duration) streamtest.Service {
