@@ -86,7 +86,7 @@ func (s *supervisor) refreshStatus() error {
 	return err
 }
 
-// decide returns why the run is over, or notEnded.
+// decide returns why the run is over, or NotEnded.
 func (s *supervisor) decide() verdict.Ending {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,6 +116,8 @@ func (s *supervisor) decide() verdict.Ending {
 		}
 	case s.exitsInARow >= verdict.MaxExits, s.exitsInARow >= maxFailedStarts && !s.hasConnected:
 		return verdict.EndExiting
+	case s.isLooping():
+		return verdict.EndLooping
 	case s.hasRested(s.config.Patience, s.config.Patience), s.rest() >= idleTime && s.isGroupWrong(), s.hasSkippedInput():
 		return verdict.EndIdle
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/intercept"
 	"github.com/runnelmq/runnel/internal/torture/plan"
@@ -131,6 +132,25 @@ func (r *run) noteBadRecord(in *Instance, fetch *verdict.Event) {
 		fetch.Remark += fmt.Sprintf(", with the bad record at offset %d of %v", bad.Offset, partitionOf(bad))
 		r.phase, r.victim = afterFault, in
 	}
+}
+
+// rereading is the time in which a service gets input that it has got before, by the clock.
+type rereading struct {
+	hasBegun    bool
+	first, last time.Duration
+}
+
+func (s *rereading) note(now time.Duration) {
+	if !s.hasBegun {
+		s.hasBegun, s.first = true, now
+	}
+	s.last = now
+}
+
+// isLooping reports whether the service keeps going back to a bad record, as one does that restarts its consumer without an exit. It would
+// never rest. mu is held.
+func (r *run) isLooping() bool {
+	return r.engine.bad != nil && r.rereading.last-r.rereading.first >= r.config.Patience
 }
 
 // noteFirstStart notes a request that is no step. It returns plan.FirstStart if that fault comes here, and otherwise "". mu is held.

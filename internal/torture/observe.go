@@ -137,7 +137,7 @@ func (r *run) noteProgress(e *verdict.Event) {
 			return
 		}
 		r.commitDelay = max(r.commitDelay, r.rest())
-		r.exitsInARow = 0
+		r.exitsInARow, r.rereading = 0, rereading{}
 	default:
 		r.writeDelay = max(r.writeDelay, r.rest())
 	}
@@ -184,6 +184,9 @@ func (r *run) noteOutcome(in *Instance, e *verdict.Event, answer intercept.Answe
 func (r *run) noteDelivery(in *Instance, ends []intercept.Position) {
 	var topics []string
 	for _, p := range ends {
+		if r.isInput(p.Topic) && p.Offset <= r.delivered[p.TopicPartition] {
+			r.rereading.note(r.clock.now())
+		}
 		r.delivered[p.TopicPartition] = max(r.delivered[p.TopicPartition], p.Offset)
 		topics = append(topics, p.Topic)
 	}

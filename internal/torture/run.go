@@ -48,6 +48,7 @@ type run struct {
 	orphans     orphans
 	exitsInARow int // since the last new commit
 	lastExit    error
+	rereading   rereading // since the last new commit
 	// isReading says that an instance has fetched since the last crash. Until then, a rest only means that the service is starting.
 	isReading bool
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +114,29 @@ func TestServiceWithBadRecords(t *testing.T) {
 
 	t.Setenv("RUNNEL_SERVICE_FAULT", "garbage:Input:in:4")
 	fails(t, with(skips), `lacks the place for garbage before record 4 of "in"`)
+}
+
+// A service may restart its consumer without exiting, as KafkaJS does. It may also give up a record after many such tries.
+func TestServiceThatRestartsItselfAtABadRecord(t *testing.T) {
+	givesUpAfter := func(maxTries int) streamtest.Service {
+		s := only(serviceOf(nil))
+		s.BadRecords = true
+		s.Run = func(ctx context.Context, addr string) error {
+			for tries := 0; kit.Pause(ctx, time.Second); tries++ {
+				_ = serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
+					if len(records[0].Value) != 1 && tries < maxTries {
+						return errors.New("a bad record")
+					}
+					return copies(ctx, c, records)
+				}).Run(ctx, addr)
+			}
+			return nil
+		}
+		return s
+	}
+	t.Setenv("RUNNEL_SERVICE_FAULT", "garbage:Input:in:2")
+	reportsWithin(t, 90*time.Second, givesUpAfter(math.MaxInt), "gets stuck", "again and again for 1m0s", "gets the bad record again")
+	kit.Contains(t, reportOn(t, givesUpAfter(20)), "has passed 1 run")
 }
 
 func TestServiceAtItsFirstStart(t *testing.T) {

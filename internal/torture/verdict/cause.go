@@ -254,6 +254,9 @@ func (q *inquiry) describeStuck() string {
 		return fmt.Sprintf("The service has exited %d times in a row without committing anything new.", MaxExits)
 	case EndRestless:
 		return fmt.Sprintf("The service was still at work after %v.", RunLimit*q.rules.Patience)
+	case EndLooping:
+		return fmt.Sprintf("The service has read the same input again and again for %v. If it gives a record up only later, raise %s.",
+			q.rules.Patience, q.rules.Spell(SettingPatience))
 	}
 	return fmt.Sprintf("The service has done nothing for %v, and has not exited either. If it only waits that long, raise %s.",
 		q.rules.Patience, q.rules.Spell(SettingPatience))

@@ -38,7 +38,7 @@ func (d Difference) BesideBadRecord() Difference {
 
 // loopsAtBadRecord reports whether a service has never got past a bad record, which is wrong even if all other records have arrived.
 func (r *Run) loopsAtBadRecord() bool {
-	return r.Fault.Kind.IsBadRecord() && (r.Ending == EndExiting || r.Ending == EndRestless)
+	return r.Fault.Kind.IsBadRecord() && (r.Ending == EndExiting || r.Ending == EndRestless || r.Ending == EndLooping)
 }
 
 const badRecordAdvice = "Catch the error of one record, put that record aside, and go on with the next."

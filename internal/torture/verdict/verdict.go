@@ -61,6 +61,8 @@ const (
 	EndExiting
 	// EndRestless means that the service has not come to rest.
 	EndRestless
+	// EndLooping means that the service has read a bad record again and again without committing anything new.
+	EndLooping
 )
 
 const (
