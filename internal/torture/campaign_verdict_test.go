@@ -313,6 +313,10 @@ func TestCauses(t *testing.T) {
 			events: events{fetch(), struck(produce("b", refused))},
 		},
 		{
+			name: "a last request that may need no answer", output: "a", ending: verdict.EndIdle, problem: verdict.Stuck,
+			events: events{fetch(), struck(commit(1)), exchange('a', verdict.Sent)},
+		},
+		{
 			name: "a successor that hangs", output: "a", ending: verdict.EndIdle, problem: verdict.Stuck,
 			events: events{fetch(), struck(produce("b", unanswered)), restart()},
 		},

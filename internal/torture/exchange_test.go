@@ -36,6 +36,13 @@ func TestCausesAtADependency(t *testing.T) {
 			events: events{fetch(), struck(exchange('a', dropped)), commit(1), restart(), fetch(), exchange('b', ok), commit(2)},
 		},
 		{
+			name: "a commit of work at another dependency", kind: plan.Hold,
+			events: events{
+				fetch(), {Step: plan.Exchange, Dependency: "cache", Outcome: ok}, commit(1), struck(exchange('b', dropped)),
+				restart(), fetch(), commit(2),
+			},
+		},
+		{
 			name: "a commit beside a request", kind: plan.Hold, cause: "still on its way",
 			events: events{fetch(), exchange('a', ok), struck(exchange('b', dropped)), commit(2), restart()},
 		},

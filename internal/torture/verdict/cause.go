@@ -273,7 +273,8 @@ func (q *inquiry) whyStuck() string {
 			"such as a lock or half a file."
 	case q.Ending == EndIdle && len(steps) > 0:
 		last := steps[len(steps)-1]
-		if last.Outcome != Succeeded && q.Events[len(q.Events)-1].Instance == last.Instance {
+		hasFailed := last.Outcome != Succeeded && last.Outcome != Sent // some requests to a dependency need no answer
+		if hasFailed && q.Events[len(q.Events)-1].Instance == last.Instance {
 			q.name(last)
 			return "The last step of the service has failed, and it has made no other. It may have left its loop at that error. " +
 				"Retry, or exit so that it is started again."

@@ -25,9 +25,11 @@ func (e *Event) describeExchange() string {
 func (q *inquiry) whyAtDependency() string {
 	struck := q.struck
 	answered := q.find(func(e *Event) bool { return e.Dependency == struck.Dependency && e.Outcome == Succeeded })
-	isAnsweredBetween := func(from, to int) bool {
-		return slices.ContainsFunc(answered, func(e *Event) bool { return from < e.Index && e.Index < to })
+	isAnsweredBefore := func(later *Event) bool { // and after the fault
+		return slices.ContainsFunc(answered, func(e *Event) bool { return struck.Index < e.Index && e.Index < later.Index })
 	}
+	// The work for a record may be at another dependency, or in a topic.
+	isWork := func(e *Event) bool { return (e.Step == plan.Exchange || e.Step == plan.Produce) && e.Outcome == Succeeded }
 	isDeliveredAgain := q.next(struck, func(e *Event) bool { return len(e.Delivered) > 0 && e.Instance != struck.Instance }) != nil
 	commits := slices.DeleteFunc(q.commits(), func(e *Event) bool { return e.Instance != struck.Instance })
 	next := slices.IndexFunc(commits, func(e *Event) bool { return e.Index > struck.Index })
@@ -38,12 +40,12 @@ func (q *inquiry) whyAtDependency() string {
 	}
 
 	switch {
-	case q.Fault.Kind != plan.Hold && next >= 0 && !isDeliveredAgain && !isAnsweredBetween(struck.Index, commits[next].Index):
+	case q.Fault.Kind != plan.Hold && next >= 0 && !isDeliveredAgain && !isAnsweredBefore(commits[next]):
 		return fmt.Sprintf("The connection to %q was cut, and the group committed %s before any other request there had an answer. "+
 			"The service ignores the error, gives up, or does not wait for its write. %s", struck.Dependency, name(commits[next]), advice)
 	case q.Fault.Kind == plan.CutAnswer:
 		return q.whyDoneTwice(answered, isDeliveredAgain)
-	case len(commits) > 0 && !isAnsweredBetween(-1, commits[0].Index):
+	case len(commits) > 0 && !slices.ContainsFunc(q.Events[:commits[0].Index], isWork):
 		return fmt.Sprintf("The group committed %s before %q had answered any request for the input. The service or its client commits "+
 			"before the work is done. %s", name(commits[0]), struck.Dependency, advice)
 	case q.Fault.Kind == plan.Hold && len(commits) > 0 && !isDeliveredAgain:
