@@ -154,7 +154,7 @@ func tortureCommand(a *app) *cobra.Command {
 
 // torture runs the command torture.
 func (a *app) torture(config torture.Config, f tortureFlags, command []string) error {
-	if f.junit != "" && slices.ContainsFunc(f.inputs, func(input string) bool { return strings.HasSuffix(input, "="+f.junit) }) {
+	if f.isInputFile(f.junit) {
 		return errors.New("--junit would replace a file of --input")
 	}
 	// The arguments may have a password, which does not belong in the name of a test.
@@ -173,6 +173,16 @@ func (a *app) torture(config torture.Config, f tortureFlags, command []string) e
 	junitErr := junit.Finish(report, nil, replay)
 	err = a.printTortureReport(report, replay)
 	return cmp.Or(junitErr, err)
+}
+
+// isInputFile reports whether a path leads to a file of --input.
+func (f tortureFlags) isInputFile(path string) bool {
+	file, err := os.Stat(path)
+	return err == nil && slices.ContainsFunc(f.inputs, func(input string) bool {
+		_, inputPath, _ := strings.Cut(input, "=")
+		other, err := os.Stat(inputPath)
+		return err == nil && os.SameFile(file, other)
+	})
 }
 
 // tryFaults makes the runs. After an error, the report has the faults that were tried, or is nil.

@@ -184,7 +184,10 @@ func TestTortureForCI(t *testing.T) {
 	f.run("correct", append(flags, "--input", "more=missing.txt")...)
 	kit.Contains(t, junit(), `tests="1" failures="0" errors="1"`, "missing.txt")
 
-	for path, want := range map[string]string{f.input: "would replace a file of --input", filepath.Join(path, "x"): "create the JUnit file"} {
+	for path, want := range map[string]string{
+		filepath.Dir(f.input) + "/./" + filepath.Base(f.input): "would replace a file of --input",
+		filepath.Join(path, "x"):                               "create the JUnit file",
+	} {
 		_, stderr, status := f.run("correct", "--output", "out", "--junit", path)
 		kit.Eq(t, "exit status", status, 2)
 		kit.Contains(t, stderr, want)
