@@ -129,7 +129,8 @@ func tortureCommand(a *app) *cobra.Command {
 	flags.BoolVar(&config.Ordered, "ordered", false, "also require the records of each key to first appear in their order")
 	namesFlag(c, &config.Ignore, "ignore", "the `parts` of records that vary: key, value, or a JSON field like value.created_at")
 	nameFlag(c, &f.check, "check", "judge each run by this shell `command`, in place of the comparison")
-	flags.StringArrayVar(&f.dependencies, "dependency", nil, "try faults at a database or another server, as `name=host:port`; can be repeated")
+	flags.StringArrayVar(&f.dependencies, "dependency", nil,
+		"try faults at a database or another server, as `name=host:port`; can be repeated")
 	nameFlag(c, &f.before, "before", "prepare each run with this shell `command`")
 	namesFlag(c, &config.Without, "without", "leave out these kinds of `faults`; final-refusal:invoices does so only for that topic")
 	flags.BoolVar(&f.secondInstance, "second-instance", false, "also try the faults that run two instances at once")

@@ -27,7 +27,8 @@ func recordsOf(text string) (records []stream.Record) {
 }
 
 func produce(values string, outcome verdict.Outcome) *verdict.Event {
-	return &verdict.Event{Step: plan.Produce, Request: intercept.Request{Topics: []string{"out"}, Records: recordsOf(values)}, Outcome: outcome}
+	request := intercept.Request{Topics: []string{"out"}, Records: recordsOf(values)}
+	return &verdict.Event{Step: plan.Produce, Request: request, Outcome: outcome}
 }
 
 func commit(offset int64) *verdict.Event {
@@ -109,7 +110,8 @@ func (c verdictCase) judge() *verdict.Finding {
 		c.clean(&clean)
 	}
 	run := verdict.Run{
-		Fault: plan.Fault{Kind: c.kind, Series: plan.Series{Step: step}}, Events: c.events, Output: verdict.NewOutput(recordsOf(c.output), c.rules.Ignore),
+		Fault: plan.Fault{Kind: c.kind, Series: plan.Series{Step: step}}, Events: c.events,
+		Output:       verdict.NewOutput(recordsOf(c.output), c.rules.Ignore),
 		HasCommitted: c.ending == verdict.EndFinished, Ending: c.ending, CheckErr: c.check,
 	}
 	return verdict.Judge(&c.rules, &clean, &run)

@@ -118,7 +118,8 @@ func (c Config) withDefaults() (Config, error) {
 	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience, c.Grace) < 0, "a number or a duration is negative")
 	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(verdict.SettingPatience), name(verdict.SettingQuiet))
 	for _, part := range c.Ignore {
-		refuse(!verdict.IsPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at", name(verdict.SettingIgnore), part)
+		refuse(!verdict.IsPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at",
+			name(verdict.SettingIgnore), part)
 	}
 	for _, entry := range c.Without {
 		errs = append(errs, plan.CheckWithout(entry))

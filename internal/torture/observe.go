@@ -76,7 +76,10 @@ func (r *run) noteArrival(in *Instance, e *verdict.Event) plan.Kind {
 	if len(raised) > 0 {
 		r.noteProgress(e)
 	}
-	if r.fault == nil || r.phase != beforeFault || !slices.Contains(raised, r.fault.Series) || r.counter.Levels[r.fault.Series] < r.fault.Mark {
+	if r.fault == nil || r.phase != beforeFault {
+		return ""
+	}
+	if !slices.Contains(raised, r.fault.Series) || r.counter.Levels[r.fault.Series] < r.fault.Mark {
 		return ""
 	}
 	if r.fault.Kind.MovesPartitions() && len(in.members) == 0 { // there is nothing to take away yet

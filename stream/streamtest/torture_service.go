@@ -51,7 +51,8 @@ type Service struct {
 	FirstStart bool
 	// BadRecords also tries FaultTombstone, FaultEmptyValue and FaultGarbage, at up to three places in each topic of the input. The bad
 	// record has the partition and the headers of the next one, and the key "runnel-bad-record" if that has a key. All other records must
-	// still arrive, and the service must not restart for ever. Leave it off if the service is meant to stop at such a record.
+	// still arrive, and the service must neither restart for ever nor read that record again and again for Patience. Leave it off if the
+	// service is meant to stop at such a record.
 	//
 	// The service may write anything for the bad record, and a Check has to allow for that. Since it moves the later offsets, a record of
 	// the output may also be replaced by another in its topic.
@@ -95,14 +96,14 @@ type Service struct {
 	// as long, and one without a fault fails if the service still writes that long after it has committed all input. Default: one minute,
 	// or three times Quiet if that is more.
 	Patience time.Duration
-
-	// JUnit, if set, is the path of a file that gets the result as JUnit XML, with a test case for each fault. It is replaced, also after
-	// a finding or an error, so give each call of TortureService its own.
-	JUnit string
 	// Grace is how long Run may take to return at FaultDeploy. Default: 5 s.
 	//
 	// The three durations pass more slowly while the machine is busy, as far as this process can tell.
 	Grace time.Duration
+
+	// JUnit, if set, is the path of a file that gets the result as JUnit XML, with a test case for each fault. It is replaced, also after
+	// a finding or an error, so give each call of TortureService its own.
+	JUnit string
 }
 
 // Fault is a kind of fault that TortureService tries. It comes at a request that produces, commits offsets or ends a transaction, or at a
@@ -171,7 +172,8 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 // A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
 // graceful shutdown has no effect. Its members leave their groups at once, and Run is called again with another address. Its open
 // transaction stays, so that the successor can commit it, until that has been at rest for Service.Quiet. A successor that waits for the
-// transaction's offsets, or commits a transaction of its own, needs under a second of rest.
+// transaction's offsets, or commits a transaction of its own, needs under a second of rest. The transaction outlasts Service.Patience by
+// at most 10 s.
 //
 // A run without a fault that lasts over 10 s logs what it waits for.
 //
@@ -333,7 +335,8 @@ func catchPanic(err *error) {
 	}
 }
 
-var errNoServiceCall = fmt.Errorf("%w: the context does not come from Service.Run, Service.Before or Service.Check", stream.ErrInvalidConfig)
+var errNoServiceCall = fmt.Errorf("%w: the context does not come from Service.Run, Service.Before or Service.Check",
+	stream.ErrInvalidConfig)
 
 // DialService returns a function that connects to the broker in memory. ctx is the context of Service.Run, or one derived from it.
 // In real time a client can also use the address alone.

@@ -70,10 +70,11 @@ func TestServiceReplayAtADependency(t *testing.T) {
 }
 
 func TestServiceErrorsWithADependency(t *testing.T) {
+	noRoom := func(context.Context) error { return errors.New("no room") }
 	for want, change := range map[string]func(s *streamtest.Service){
 		`has the name "my db"`:                func(s *streamtest.Service) { s.Dependencies["my db"] = s.Dependencies["db"] },
 		`a host and a port for "db"`:          func(s *streamtest.Service) { s.Dependencies["db"] = "postgres://" + s.Dependencies["db"] },
-		"Service.Before fails: no room":       func(s *streamtest.Service) { s.Before = func(context.Context) error { return errors.New("no room") } },
+		"Service.Before fails: no room":       func(s *streamtest.Service) { s.Before = noRoom },
 		`"db" is not in Service.Dependencies`: func(s *streamtest.Service) { s.Dependencies = nil },
 		`has not connected to the proxy for "cache", so no fault can come there. It has to use the address in ` +
 			`streamtest.DependencyAddr(ctx, "cache")`: func(s *streamtest.Service) { s.Dependencies["cache"] = s.Dependencies["db"] },

@@ -195,7 +195,9 @@ func TestOpenTransactionHidesNoRepeat(t *testing.T) {
 
 // withWholePolls returns a service whose handler gets all three records at once. The handler's context outlives that of the
 // service, and isStopping says whether the latter has ended.
-func withWholePolls(handle func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error) streamtest.Service {
+func withWholePolls(
+	handle func(ctx context.Context, c *kgo.Client, records []*kgo.Record, isStopping func() bool) error,
+) streamtest.Service {
 	s := serviceOf(nil)
 	s.Run = func(ctx context.Context, addr string) error {
 		return serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
@@ -229,7 +231,8 @@ const commitsAtTheStop = "After it was told to stop, the service committed offse
 
 func TestDeploy(t *testing.T) {
 	passes(t, exactlyOnce(leavesItsPoll(true, write)), 3+1+4)
-	fails(t, leavesItsPoll(false, write), `loses a record`, "fault: a deploy at", "instance 1 is told to stop", "instance 1 ends", commitsAtTheStop)
+	fails(t, leavesItsPoll(false, write), `loses a record`, "fault: a deploy at", "instance 1 is told to stop",
+		"instance 1 ends", commitsAtTheStop)
 
 	// This one ends with its context, in the middle of any request.
 	passes(t, only(serviceOf(copies), streamtest.FaultDeploy), 3+3+4)

@@ -605,7 +605,8 @@ func TestServiceWithState(t *testing.T) {
 		kit.Pause(ctx, time.Second)
 		return nil
 	}
-	fails(t, only(withLedger(thenCommit(inBackground)), streamtest.FaultStall), "check: the rows are bc", "the change of the state was not done")
+	fails(t, only(withLedger(thenCommit(inBackground)), streamtest.FaultStall), "check: the rows are bc",
+		"the change of the state was not done")
 	ignoresError := func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
 		_ = insert(true)(ctx, c, records)
 		return nil
@@ -669,7 +670,10 @@ func TestServiceRunsAreBounded(t *testing.T) {
 
 // A fault that never fires is no pass, and one whose step has gone comes at the last step.
 func TestServiceFaultsThatDoNotFire(t *testing.T) {
-	for audits, want := range map[int64]string{0: "2 of 8 faults have never fired", 1: `and not at: the Produce request with record 2 for "audit"`} {
+	for audits, want := range map[int64]string{
+		0: "2 of 8 faults have never fired",
+		1: `and not at: the Produce request with record 2 for "audit"`,
+	} {
 		var starts atomic.Int64
 		s := serviceOf(nil)
 		s.OtherTopics = []string{"audit"}
@@ -726,7 +730,9 @@ func TestServiceThatDoesNotWork(t *testing.T) {
 		`no fault named "crash"`:                       with(func(s *streamtest.Service) { s.Without = []streamtest.Fault{"crash"} }),
 		"there is no fault to try":                     only(serviceOf(copies)),
 		"is negative":                                  with(func(s *streamtest.Service) { s.MaxRuns = -1 }),
-		"raise Service.Partitions":                     with(func(s *streamtest.Service) { s.InputRecords = []stream.Record{{Topic: "in", Partition: 1}} }),
+		"raise Service.Partitions": with(func(s *streamtest.Service) {
+			s.InputRecords = []stream.Record{{Topic: "in", Partition: 1}}
+		}),
 	} {
 		fails(t, s, want)
 	}

@@ -190,7 +190,9 @@ var sameLayer = map[string][]string{
 
 	"stream/streamtest": {"stream/wire", "internal/test/history", "internal/intercept", "internal/torture", "internal/torture/plan",
 		"internal/torture/verdict"},
-	"internal/torture":         {"stream/wire", "internal/intercept", "internal/torture/plan", "internal/torture/verdict", "internal/torture/proxy"},
+	"internal/torture": {
+		"stream/wire", "internal/intercept", "internal/torture/plan", "internal/torture/verdict", "internal/torture/proxy",
+	},
 	"internal/torture/verdict": {"internal/intercept", "internal/torture/plan"},
 	"internal/torture/plan":    {"internal/intercept"},
 	"stream/outbox":            {"stream/job"},
@@ -216,7 +218,8 @@ var sameLayer = map[string][]string{
 // helpers are packages that test files import from any layer.
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
-	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka", "internal/test/realminio",
+	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka",
+	"internal/test/realminio",
 	"internal/test/realpostgres", "internal/test/slowlink", "internal/internals",
 	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox", "internal/processor/repair",
 }

@@ -25,10 +25,10 @@ const (
 	Zombie           Kind = "zombie"
 )
 
-// Kinds lists the kinds that need no request of the user, in the order in which they are tried. Those that find the most mistakes come first.
+// Kinds lists the kinds that are tried by default, in their order. Those that find the most mistakes come first.
 var Kinds = slices.Concat(exchangeKinds, requestKinds)
 
-// AllKinds also has those that do.
+// AllKinds also has those that the user has to ask for.
 var AllKinds = slices.Concat(InputKinds, Kinds)
 
 var requestKinds = []Kind{CrashAfter, FinalRefusal, Stall, CrashBefore, Deploy, LostResponse, RetriableRefusal, Eviction, Rebalance, Zombie}

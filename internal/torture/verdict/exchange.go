@@ -29,7 +29,9 @@ func (q *inquiry) whyAtDependency() string {
 		return slices.ContainsFunc(answered, func(e *Event) bool { return struck.Index < e.Index && e.Index < later.Index })
 	}
 	// The work for a record may be at another dependency, or in a topic.
-	isWork := func(e *Event) bool { return (e.Step == plan.Exchange || e.Step == plan.Produce) && e.Outcome == Succeeded }
+	isWork := func(e *Event) bool {
+		return (e.Step == plan.Exchange || e.Step == plan.Produce) && e.Outcome == Succeeded
+	}
 	isDeliveredAgain := q.next(struck, func(e *Event) bool { return len(e.Delivered) > 0 && e.Instance != struck.Instance }) != nil
 	commits := slices.DeleteFunc(q.commits(), func(e *Event) bool { return e.Instance != struck.Instance })
 	next := slices.IndexFunc(commits, func(e *Event) bool { return e.Index > struck.Index })
