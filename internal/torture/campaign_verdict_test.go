@@ -177,6 +177,10 @@ func TestVerdicts(t *testing.T) {
 			problem: verdict.Stuck,
 		},
 		{
+			name: "a rest of a service that never commits", events: events{struck(fetch())}, output: "a", ending: verdict.EndIdle,
+			clean: func(c *verdict.Clean) { c.Commits = false }, problem: verdict.Loses,
+		},
+		{
 			name: "a start that fails", rules: checked, kind: plan.CrashAfter, events: events{struck(commit(1))}, ending: verdict.EndExiting,
 			check: errors.New("one row"), problem: verdict.Stuck, cause: "before it got any input",
 		},
@@ -364,6 +368,27 @@ func TestVerdictsOnOrder(t *testing.T) {
 	}
 }
 
+func TestOrderOfTheCleanRuns(t *testing.T) {
+	rules := &verdict.Rules{Ordered: true, Spell: func(verdict.Setting, ...string) string { return "Ordered" }}
+	// The record with the value "c" is in another partition.
+	outputOf := func(text string) verdict.Output {
+		records := recordsOf(text)
+		for i, r := range records {
+			if string(r.Value) == "c" {
+				records[i].Partition = 1
+			}
+		}
+		return verdict.NewOutput(records, nil)
+	}
+	for _, c := range []struct{ first, second, want string }{
+		{"k:a k:b k:c", "k:c k:a k:b", "<nil>"},
+		{"k:a k:b", "k:b k:a", "does not keep the order"},
+		{"k:a l:b k:c", "k:a l:b k:c", "nothing to compare"},
+	} {
+		kit.Contains(t, fmt.Sprint(verdict.CompareClean(rules, outputOf(c.first), outputOf(c.second))), c.want)
+	}
+}
+
 func TestVerdictsOnFaultsInTheInput(t *testing.T) {
 	type events = []*verdict.Event
 	once, checked := verdict.Rules{ExactlyOnce: true}, verdict.Rules{HasCheck: true}
@@ -389,6 +414,17 @@ func TestVerdictsOnFaultsInTheInput(t *testing.T) {
 		{
 			name: "a loop although the check passes", rules: checked, kind: plan.Garbage, events: loop(), ending: verdict.EndRestless,
 			problem: verdict.Stuck, cause: "gets the bad record again",
+		},
+		{
+			name: "a loop without an exit", kind: plan.Garbage, events: loop(), output: "a b", ending: verdict.EndLooping,
+			problem: verdict.Stuck, cause: "gets the bad record again",
+		},
+		{
+			name: "a loss beside output for the bad record in another topic", kind: plan.Garbage, events: loop(), output: "a b x",
+			problem: verdict.Loses,
+			clean: func(c *verdict.Clean) {
+				c.Output = verdict.NewOutput(append(recordsOf("a b"), stream.Record{Topic: "audit"}), nil)
+			},
 		},
 		{name: "a start at the end", kind: plan.FirstStart, events: skip(), ending: verdict.EndIdle, problem: verdict.Loses, cause: "earliest"},
 		{name: "no start at all", kind: plan.FirstStart, events: skip()[:2], ending: verdict.EndIdle, problem: verdict.Stuck},

@@ -158,6 +158,14 @@ func TestProxyCutsAndCloses(t *testing.T) {
 			f.Wait()
 			f.expectRefusal()
 		},
+		"a crash drops an answer that was to pass": func(f *proxyFixture, target net.Conn) {
+			f.decide(func(bool, uint64) bool {
+				f.crash()
+				return true
+			})
+			f.expect(target, "tea")
+			f.send(target, "ok")
+		},
 		"an outage": func(f *proxyFixture, target net.Conn) {
 			f.decide(f.end(true))
 			f.expect(target, "tea")
