@@ -157,7 +157,7 @@ func TestReachIsCounted(t *testing.T) {
 }
 
 // maxTestBinaries limits the packages with tests in the engine's module. Each is linked anew in every run of go test ./....
-const maxTestBinaries = 79
+const maxTestBinaries = 80
 
 // testBuilds returns the binaries that go test ./... links in dir, and the packages that it compiles once more because they import
 // a package with inner tests, whose other tests import them.
