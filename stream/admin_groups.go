@@ -50,7 +50,7 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 		}
 		g.Members = append(g.Members, mi)
 	}
-	for tp, from := range a.e.groupPositions(d) {
+	for tp, from := range a.e.b.GroupAdmin.Positions(d) {
 		if p, err := a.e.b.Catalog.Partition(tp); err == nil {
 			if lag, err := a.e.groupLag(p, from); err == nil {
 				g.Lag[tp] = lag

@@ -377,7 +377,8 @@ type GroupInfo struct {
 	Offsets    Offsets
 	// Lag is the distance from the committed offset, or the log start if there is none, to the log end. It covers
 	// partitions that are assigned or have an offset, and omits unreadable ones. Aborted records do not count. Once all members
-	// have left, it also covers the other partitions with records in the group's topics.
+	// have left, it also covers the other partitions with records in the group's topics, unless the group's consumers only use Assign.
+	// On a cluster, a group that no member has joined yet counts as such a group.
 	Lag map[TopicPartition]Lag
 	// Queue is set if the name belongs to a queue. State is then Stable while the queue is open, and there are no Members. All
 	// records below Offsets are finished, and Lag counts those that are neither finished nor dead.

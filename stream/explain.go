@@ -98,9 +98,9 @@ func (a admin) explainDelivery(ctx context.Context, name string, wanted func(Top
 			}
 		}
 	}
-	if len(x.standalone) == 0 {
-		for _, p := range a.e.b.GroupAdmin.Uncommitted(d) {
-			ps[p.TopicPartition()] = p
+	for tp := range a.e.b.GroupAdmin.Positions(d) {
+		if p, err := a.e.b.Catalog.Partition(tp); err == nil {
+			ps[tp] = p
 		}
 	}
 	x.timeouts = a.e.pollTimeouts.unresolved(name, x.committed, evicted)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -14,13 +13,13 @@ import (
 type GroupMetrics struct {
 	LagMetrics
 	Members int
-	// Topics has the topics in which the group has a committed offset, or a member has a partition.
+	// Topics has the topics in which the group can be behind; see GroupInfo.Lag.
 	Topics map[string]LagMetrics
 }
 
-// LagMetrics says how far committed offsets are behind the ends of their logs. A member's partition without a committed
-// offset counts from its start. The figures are estimated from each log's offset sketch, a small summary that survives
-// restarts. Admin.Groups reads the logs instead, and is exact.
+// LagMetrics says how far committed offsets are behind the ends of their logs. It covers the partitions of GroupInfo.Lag.
+// The figures are estimated from each log's offset sketch, a small summary that survives restarts.
+// Admin.Groups reads the logs instead, and is exact.
 type LagMetrics struct {
 	// Lag is the number of unread records, and 0 for a group that has read them all. Markers of transactions and aborted records
 	// do not count. For a group that is far behind, Lag is an upper bound: it may include some markers and aborted records, and
@@ -79,7 +78,7 @@ func (e *Engine) groupMetrics() (all map[string]GroupMetrics, err error) {
 // measured.
 func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMetrics, err error) {
 	g = GroupMetrics{Members: len(d.Members), Topics: map[string]LagMetrics{}}
-	for tp, offset := range e.groupPositions(d) {
+	for tp, offset := range e.b.GroupAdmin.Positions(d) {
 		t, deleted := e.b.Catalog.Topic(tp.Topic)
 		if deleted != nil {
 			continue
@@ -93,23 +92,4 @@ func (e *Engine) measureGroup(d broker.DescribedGroup, now time.Time) (g GroupMe
 		g.add(records, bytes, oldest, now)
 	}
 	return g, err
-}
-
-// groupPositions returns the offsets from which a group's lag counts.
-func (e *Engine) groupPositions(d broker.DescribedGroup) map[TopicPartition]int64 {
-	positions := make(map[TopicPartition]int64, len(d.Offsets))
-	if d.ProtocolType == group.ConsumerProtocol { // a group that has only used Assign may never read the other partitions
-		for _, p := range e.b.GroupAdmin.Uncommitted(d) {
-			positions[p.TopicPartition()] = 0
-		}
-	}
-	for _, m := range d.Members {
-		for _, tp := range broker.MemberAssignment(d.Description, m) {
-			positions[tp] = 0
-		}
-	}
-	for _, o := range d.Offsets {
-		positions[o.Partition.TopicPartition()] = o.Offset.Offset
-	}
-	return positions
 }

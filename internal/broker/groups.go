@@ -90,6 +90,9 @@ func (of *Offsets) commitOffsets(ctx context.Context, id group.Identity, cs []Co
 		if err := of.keepCommitTimes(id.Group, cs, now); err != nil {
 			return kafka.Certain(err)
 		}
+		if err := of.notePlacement(id.Group, now); err != nil {
+			return kafka.Certain(err)
+		}
 	}
 	batch := of.b.meta.NewBatch()
 	for _, c := range cs {

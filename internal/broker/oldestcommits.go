@@ -46,7 +46,7 @@ func (of *Offsets) keepCommitTimes(group string, cs []Commit, now int64) error {
 	if err := ignoreDamage(err); err != nil {
 		return err
 	}
-	return of.b.Subscriptions.update(group, func(sub meta.Subscription) {
+	return of.b.Subscriptions.update(group, func(sub *meta.Subscription) {
 		for _, c := range cs {
 			t := c.Partition.t
 			committedAt, hasCommitted := oldest[t.ID()]

@@ -411,14 +411,6 @@ func (p *Partition) Bounds() (start, end, durable int64, err error) {
 	return start, end, durable, nil
 }
 
-// EndIfOpen returns the log end offset, or 0 if the log has not been opened.
-func (p *Partition) EndIfOpen() int64 {
-	if f := p.handle.Load(); f != nil {
-		return f.EndOffset()
-	}
-	return 0
-}
-
 // OffsetForTime finds the first record at or after t (ms).
 func (p *Partition) OffsetForTime(t int64) (log.TimeOffset, bool, error) {
 	f, err := p.Log()

@@ -286,7 +286,7 @@ func (ss *Subscriptions) store(run *groupRun, next meta.Subscription, sync bool)
 
 // update changes a group's subscription without a sync. The change becomes durable with the next synced write. The caller has called
 // beginWriteCall.
-func (ss *Subscriptions) update(group string, change func(meta.Subscription)) error {
+func (ss *Subscriptions) update(group string, change func(*meta.Subscription)) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	run := ss.mu.runs[group]
@@ -298,7 +298,7 @@ func (ss *Subscriptions) update(group string, change func(meta.Subscription)) er
 		run = &groupRun{group: group, stored: stored}
 	}
 	next := run.stored.Clone()
-	change(next)
+	change(&next)
 	_, err := ss.store(run, next, false)
 	return err
 }
@@ -310,10 +310,10 @@ func (ss *Subscriptions) forget(group string, topics []*Topic) error {
 	if len(topics) == 0 {
 		return nil
 	}
-	return ss.update(group, func(sub meta.Subscription) {
+	return ss.update(group, func(sub *meta.Subscription) {
 		for _, t := range topics {
 			delete(sub.Resets, t.ID())
-			if !selectionOf(sub).isEmpty() {
+			if !selectionOf(*sub).isEmpty() {
 				sub.Old[t.ID()] = t.PartitionCount()
 				sub.Removed[t.ID()] = true
 			}
@@ -376,7 +376,7 @@ func (s *Subscriber) NoteCaughtUp(topics []*Topic) {
 		return
 	}
 	defer ss.b.endCall()
-	_ = ss.update(s.run.group, func(sub meta.Subscription) {
+	_ = ss.update(s.run.group, func(sub *meta.Subscription) {
 		for _, t := range topics {
 			if count := t.PartitionCount(); sub.Read[t.ID()].Partitions < count {
 				sub.Read[t.ID()] = meta.Reading{Partitions: count, Time: ss.b.clock.millis()}

@@ -1,6 +1,10 @@
 package broker
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/runnelmq/runnel/internal/storage/meta"
+)
 
 // Uncommitted returns, in order, the partitions in which a group without members has records to read but no offset. It looks at the
 // topics in which the group has offsets, and at those of its last subscription. It opens no log. For a group with members it returns
@@ -33,10 +37,16 @@ func (ga *GroupAdmin) Uncommitted(d DescribedGroup) (ps []*Partition) {
 
 // lastTopics returns the existing topics of a group's stored subscription, except those whose offsets have been removed since.
 func (ga *GroupAdmin) lastTopics(group string) []*Topic {
+	sub := ga.subscription(group)
+	return slices.DeleteFunc(ga.b.Subscriptions.selectTopics(selectionOf(sub)), func(t *Topic) bool { return sub.Removed[t.ID()] })
+}
+
+// subscription returns a group's stored subscription, which is empty if it cannot be read.
+func (ga *GroupAdmin) subscription(group string) meta.Subscription {
 	if ga.beginGroupRead() != nil {
-		return nil
+		return meta.Subscription{}
 	}
 	defer ga.b.endCall()
 	sub, _ := ga.b.meta.Subscription(group) // the store reports its own failure
-	return slices.DeleteFunc(ga.b.Subscriptions.selectTopics(selectionOf(sub)), func(t *Topic) bool { return sub.Removed[t.ID()] })
+	return sub
 }

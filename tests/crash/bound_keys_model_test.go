@@ -259,7 +259,7 @@ func (w *keyWorld) revive() {
 // trim deletes the first records of a partition, as retention does. A closed queue notices that when it is next asked.
 func (w *keyWorld) trim() {
 	at := part(boundTopic, 0)
-	end := kit.Must(internals.Broker(w.eng).Catalog.Partition(at))(w).EndIfOpen()
+	end := kit.Must(w.eng.Admin().EndOffsets(w.Context(), at))(w)[at].Offset
 	to := w.r.Int64N(max(end, 0) + 1)
 	w.note("the records below %d are deleted", to)
 	kit.Check(w, w.eng.Admin().DeleteRecords(w.Context(), map[stream.TopicPartition]int64{at: to}))

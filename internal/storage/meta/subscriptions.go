@@ -23,6 +23,8 @@ type Subscription struct {
 	Resets map[TopicID]Reset `json:"resets,omitempty"`
 	// Removed has the topics in which offsets were deleted or have expired since a member last subscribed to them.
 	Removed map[TopicID]bool `json:"removed,omitempty"`
+	// PlacedAt is when an operator has last set offsets, in ms, if no consumer had committed for the group by then.
+	PlacedAt int64 `json:"placed_at,omitempty"`
 }
 
 // Reset says when an operator last changed a group's offsets in a topic (Time), and when the oldest commit before that change was

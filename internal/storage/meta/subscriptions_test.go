@@ -21,3 +21,10 @@ func TestSubscriptionKeepsItsBytes(t *testing.T) {
 		kit.Eq(t, "removed", sub.Removed[TopicID{1}], isRemoved)
 	}
 }
+
+func TestSubscriptionKeepsWhenItWasPlaced(t *testing.T) {
+	s := open(t, vfs.NewSim(1))
+	defer s.Close()
+	kit.Check(t, s.set(subscriptionKey("g"), []byte(`{"placed_at":1700000000000}`), false))
+	kit.Eq(t, "placed at", kit.Must(s.Subscription("g"))(t).PlacedAt, 1700000000000)
+}

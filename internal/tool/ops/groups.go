@@ -143,11 +143,8 @@ func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) 
 	}
 	for _, o := range d.Offsets {
 		v.committed[o.Partition] = o.Offset.Offset
-		v.owners[o.Partition.TopicPartition()] = ""
 	}
-	for _, p := range b.GroupAdmin.Uncommitted(d) {
-		v.owners[p.TopicPartition()] = ""
-	}
+	positions := b.GroupAdmin.Positions(d)
 	for _, m := range d.Members {
 		assignment := broker.MemberAssignment(d.Description, m)
 		member := Member{Text(m.ID), Text(m.InstanceID), Text(m.ClientID), Text(m.Host), len(assignment)}
@@ -157,12 +154,23 @@ func newGroupView(b *broker.Broker, d broker.DescribedGroup, observer Observer) 
 		}
 	}
 
-	v.partitions = partitionsOfGroup(b.Catalog, slices.Collect(maps.Keys(v.owners)), coveredPartitions)
+	v.partitions = partitionsOfGroup(b.Catalog, slices.Collect(maps.Keys(positions)), coveredPartitions)
 	for _, left := range leftOut(v.partitions, topicsOf(v.partitions)) {
 		observer.Notef("%s has no offset and no lag in %s of %s, which are not listed",
 			kafka.Printable(d.Group), count(left.partitions, "unused partition"), left.topic)
 	}
+	// The other partitions of these topics are listed only while they are empty, since the group does not read their records.
+	v.partitions = slices.DeleteFunc(v.partitions, func(p *broker.Partition) bool {
+		_, isRead := positions[p.TopicPartition()]
+		return !isRead && v.estimateLag(p) > 0
+	})
 	return v
+}
+
+// estimateLag returns the group's lag in a partition as the metrics have it, or 0 if that is unknown.
+func (v *groupView) estimateLag(p *broker.Partition) int64 {
+	records, _, _ := p.Topic().EstimateLag(p.TopicPartition().Partition, v.committed[p]) // addRows reports a log that cannot be read
+	return records
 }
 
 // addRows adds the group's positions in ps, and their lag to its total.

@@ -15,7 +15,7 @@ import (
 var ShowGroup = define("groups.show", ReadAll, showGroup)
 
 // ShowGroupRequest selects a group, and a window of its partitions. If they do not all fit into the window, the partitions that are
-// furthest behind come first. Only partitions whose logs are open count as behind.
+// furthest behind come first.
 type ShowGroupRequest struct {
 	Group  Text   `json:"group"`
 	Window Window `json:"window,omitzero"`
@@ -67,9 +67,7 @@ func showGroup(ctx context.Context, e *stream.Engine, req ShowGroupRequest, out 
 func (v *groupView) furthestBehindFirst() []*broker.Partition {
 	behind := map[*broker.Partition]int64{}
 	for _, p := range v.partitions {
-		if offsets := p.EndIfOpen() - v.committed[p]; offsets > 0 {
-			behind[p] = offsets
-		}
+		behind[p] = v.estimateLag(p)
 	}
 	sorted := slices.Clone(v.partitions)
 	slices.SortStableFunc(sorted, func(x, y *broker.Partition) int { return cmp.Compare(behind[y], behind[x]) })
