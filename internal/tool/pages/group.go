@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -27,7 +28,8 @@ type groupScreen struct {
 
 type groupPartitionRow struct {
 	ops.GroupPartition
-	Why []string // what Explain says, unless the group has caught up
+	Unread string   // the address of the first unread record, if there is one
+	Why    []string // what Explain says, unless the group has caught up
 }
 
 func (v *visit) showGroup() error {
@@ -77,10 +79,12 @@ func (s *groupScreen) addRows(g ops.GroupPage) {
 	places := map[stream.TopicPartition]int{}
 	for i, p := range g.Partitions {
 		places[stream.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = i
-		s.Rows = append(s.Rows, groupPartitionRow{GroupPartition: p})
-		if p.Lag != nil {
+		row := groupPartitionRow{GroupPartition: p}
+		if p.Lag != nil && *p.Lag > 0 {
 			s.HighestLag = max(s.HighestLag, *p.Lag)
+			row.Unread = recordAddress(p.Topic, p.Partition, *cmp.Or(p.Committed, new(int64)))
 		}
+		s.Rows = append(s.Rows, row)
 	}
 	for _, x := range g.Explanations {
 		i, ok := places[stream.TopicPartition{Topic: x.Topic, Partition: x.Partition}]
