@@ -21,7 +21,7 @@ func schedulesList(a *app) *cobra.Command {
 	var filter string
 	c := dirCommand("list", `List recurring jobs with their next tick
 
-Times are in UTC. A job of cron.Run has no scheduler, and its last tick is not shown.`,
+Times are in UTC. A job of cron.Run has no scheduler.`,
 		"runnel schedules ./data\nrunnel schedules ./data --filter tenant-17",
 		func(dir string) error {
 			table := a.out.table("NAME", "SCHEDULER", "SCHEDULE", "ZONE", "TOPIC", "LAST", "NEXT", "PROBLEM")

@@ -22,10 +22,19 @@ type Cluster[QueueInfo any] interface {
 	// AbortAbandonedTxns aborts a partition's open transactions whose producers no coordinator knows, as after their ids have expired.
 	// If the client may not do that, the error names a command for the operator.
 	AbortAbandonedTxns(ctx context.Context, tp kafka.TopicPartition) error
+	// LastSequences returns the last sequence of each named producer in each partition. It fences no producer. The error is
+	// kafka.ErrUnknownTopic if no named producer has ever been opened.
+	LastSequences(ctx context.Context) (map[NamedPartition]int64, error)
 	// IsLinkSlow reports whether distance, or a long response in transit, may explain why a request takes seconds.
 	IsLinkSlow() bool
 	// Logger returns the client's logger.
 	Logger() *slog.Logger
+}
+
+// NamedPartition is a partition with the name of a producer that writes to it.
+type NamedPartition struct {
+	Name string
+	kafka.TopicPartition
 }
 
 // Survey is a queue of a cluster at one moment.

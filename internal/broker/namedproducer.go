@@ -211,6 +211,25 @@ func (n *NamedProducer) State(p *Partition, epoch int16) (*NamedProducerState, e
 	return p.namedState(n.name, id)
 }
 
+// LastSequence returns the sequence of a named producer's last record in p, or 0. It fences no instance, and writes nothing.
+func (p *Partition) LastSequence(name string) (int64, error) {
+	if err := p.b.beginCall(); err != nil {
+		return 0, err
+	}
+	defer p.b.endCall()
+	identity, isKnown, err := p.b.meta.Name(name)
+	if err != nil || !isKnown {
+		return 0, err
+	}
+	state, err := p.namedState(name, identity.ProducerID)
+	if err != nil {
+		return 0, err
+	}
+	state.Lock()
+	defer state.Unlock()
+	return state.last, nil
+}
+
 // Log returns the handle that the state belongs to.
 func (s *NamedProducerState) Log() *LogHandle { return s.f }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/owntopic"
@@ -203,4 +204,25 @@ func (s *sequences) read(ctx context.Context) error {
 		s.last = maps.Clone(last)
 	}
 	return err
+}
+
+func (a admin) LastSequences(ctx context.Context) (map[backend.NamedPartition]int64, error) {
+	store := partition(sequencesTopic, 0)
+	starts, ends, err := a.conn.bounds(ctx, stream.ReadCommitted, []stream.TopicPartition{store})
+	if err != nil {
+		return nil, err
+	}
+	topics, err := a.conn.metadata(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	last := map[backend.NamedPartition]int64{}
+	o := fetchOptions{isCommittedOnly: true, maxBytes: partitionFetchBytes}
+	err = a.client.scan(ctx, store, starts[store].Offset, ends[store].Offset, o, func(r *kgo.Record) bool {
+		if name, tp, stored, ok := parseSequence(r.Key, r.Value); ok {
+			last[backend.NamedPartition{Name: name, TopicPartition: tp}] = stored.in(topics[tp.Topic])
+		}
+		return true
+	})
+	return last, err
 }

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/cron"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -47,4 +49,31 @@ func TestSchedules(t *testing.T) {
 		streamtest.FlipBit(t, eng, "_runnel_cron", 0, 0)
 		shows(t, get(t, h, "?list=schedules"), "the recurring jobs in _runnel_cron", "report/00")
 	})
+}
+
+// The last tick of a job of cron.Run is shown while it runs and afterwards, on an engine and on a server.
+func TestLastTickOfRun(t *testing.T) {
+	for _, isServer := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			server := streamtest.Kafka(t)
+			var client stream.Client = server.Engine
+			if isServer {
+				remote := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial}))(t)
+				defer remote.Close()
+				client = remote
+			}
+			streamtest.CreateTopic(t, client, "jobs", 1)
+			h := localPage(client, nil)
+			stop := streamtest.Go(t, func(ctx context.Context) error {
+				return cron.Run(ctx, client, cron.Config{Jobs: []cron.Job{{Name: "sweep", Schedule: "* * * * *", Topic: "jobs"}}})
+			})
+			time.Sleep(30 * time.Second)
+			kit.Eq(t, "has a last tick", strings.Contains(get(t, h, "?schedule=sweep"), "Last tick"), false)
+			time.Sleep(2 * time.Minute)
+			shows(t, get(t, h, "?list=schedules"), "2000-01-01 00:02")
+			stop()
+			time.Sleep(time.Minute)
+			shows(t, get(t, h, "?schedule=sweep"), "Last tick", "2000-01-01 00:02")
+		})
+	}
 }

@@ -41,6 +41,7 @@ func listSchedules(ctx context.Context, b backendClient, req SchedulesRequest, o
 	if seesProducers {
 		producers = b.engine.Metrics().Producers
 	}
+	ticks := newRunTicks(ctx, b, out)
 	var unreadable error
 	for status, err := range cron.List(ctx, b.client) {
 		if err != nil {
@@ -50,9 +51,9 @@ func listSchedules(ctx context.Context, b backendClient, req SchedulesRequest, o
 		if !strings.Contains(strings.ToLower(status.Name), filter) {
 			continue
 		}
-		s := scheduleOf(status)
+		s := scheduleOf(ticks.addTo(status))
 		// cron.Run keeps a producer open for each job, and only an open producer reports buffer memory.
-		isOpen := producers["cron."+status.Name].BufferMemory > 0
+		isOpen := producers[runProducer(status)].BufferMemory > 0
 		switch {
 		case status.Err != nil:
 			s.Problem = Text(status.Err.Error())

@@ -159,7 +159,7 @@ func showSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out
 	if err != nil {
 		return err
 	}
-	details := ScheduleDetails{scheduleOf(r.Status), r.jobs}
+	details := ScheduleDetails{scheduleOf(newRunTicks(ctx, b, out).addTo(r.Status)), r.jobs}
 	if r.Err != nil {
 		details.Problem = Text(r.Err.Error())
 	}
