@@ -12,6 +12,7 @@ import (
 type leaseKey struct{}
 type runningKey struct{}
 type exitKey struct{}
+type loggedKey struct{}
 type leasedKey struct{}
 
 // HandlerContext is the context of a handler. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
@@ -20,7 +21,8 @@ type HandlerContext struct {
 	lease   any // its type is the driver's; see LeaseOf
 	running runningHandler
 
-	exitError error // see SetExitError
+	exitError     error // see SetExitError
+	isDeathLogged bool  // see NoteDeathLogged
 }
 
 // Value implements context.Context.
@@ -32,6 +34,8 @@ func (c *HandlerContext) Value(key any) any {
 		return &c.running
 	case exitKey:
 		return &c.exitError
+	case loggedKey:
+		return &c.isDeathLogged
 	}
 	return c.Context.Value(key)
 }
@@ -105,6 +109,14 @@ func StandAside(ctx context.Context) (resume func()) {
 func SetExitError(ctx context.Context, err error) {
 	if exitError, ok := ctx.Value(exitKey{}).(*error); ok {
 		*exitError = err
+	}
+}
+
+// NoteDeathLogged tells the queue that a handler has logged the death of its job, so that the queue does not log it again. Call it on the
+// handler's goroutine.
+func NoteDeathLogged(ctx context.Context) {
+	if isLogged, ok := ctx.Value(loggedKey{}).(*bool); ok {
+		*isLogged = true
 	}
 }
 

@@ -51,6 +51,8 @@ type Ack struct {
 	IsOrderly bool
 	// IsAbortion says that a Reject cancels the job with its descendants, where the queue can; see kafka.Abort.
 	IsAbortion bool
+	// IsDeathLogged says that the handler has called NoteDeathLogged.
+	IsDeathLogged bool
 
 	// A Snooze may be a suspension; see kafka.Delayed.
 	IsSuspension bool
@@ -111,6 +113,7 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 			err = r.reportCrash(lease, panicked)
 			ack = Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 		}
+		ack.IsDeathLogged = scope.isDeathLogged
 		defer r.acknowledge(worker, lease, ack) // even if an interceptor calls runtime.Goexit
 		r.interceptEnd(ends, err, locate)
 	}()

@@ -69,7 +69,8 @@ func (p *partition) afterChange(old, job *jobtable.Job, e *rules.Event) {
 	if key := q.tally.AfterChange(p.Partition, old, job); key != 0 {
 		q.keyGate.Changed(key)
 	}
-	if hasDied := q.totals.Count(old, job, e); hasDied {
+	q.totals.Count(old, job, e)
+	if job.State.IsDead() && !old.State.IsDead() && !e.IsDeathLogged {
 		q.ledger.Logger.Warn("record is dead", "queue", q.ledger.Name, "partition", p.TP, "offset", job.Offset, "id", job.ID,
 			"attempts", job.Attempts, "reason", job.Reason)
 	}

@@ -439,8 +439,10 @@ func (q *queue) finish(l *lease, err error) {
 	case err != nil:
 	case l.ack == ackReject: // Kafka does not keep the reason
 		q.mu.counts.Died += l.lastOffset - l.offset + 1
-		q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.lastOffset-l.offset+1,
-			"attempts", l.attempt, "reason", l.reason)
+		if failure, _ := l.reason.(handlerFailure); !failure.isDeathLogged {
+			q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.lastOffset-l.offset+1,
+				"attempts", l.attempt, "reason", l.reason)
+		}
 	case l.ack == ackAccept:
 		q.mu.counts.Accepted++
 		for _, i := range q.config.Interceptors {

@@ -109,6 +109,14 @@ var ackTypes = [...]int8{
 	client.Snooze: ackRelease,
 }
 
+// handlerFailure is the reason for which a handler has released or rejected a record.
+type handlerFailure struct {
+	text          string
+	isDeathLogged bool
+}
+
+func (f handlerFailure) Error() string { return f.text }
+
 func (d *runDriver) Acknowledge(l *lease, ack client.Ack) {
 	d.queue.noteOverrun(l) // the handler may have seen its context end before Limit's goroutine has
 	var reason error
@@ -118,7 +126,7 @@ func (d *runDriver) Acknowledge(l *lease, ack client.Ack) {
 	case client.Snooze:
 		reason = errSnoozed
 	case client.Release, client.Reject:
-		reason = errors.New(ack.Reason)
+		reason = handlerFailure{ack.Reason, ack.IsDeathLogged}
 	}
 	// After an error the lease is lost, or the handler has acknowledged it by itself.
 	_, _ = d.queue.decide(context.Background(), ackTypes[ack.Type], ack.Delay, reason, l.delivery)

@@ -109,6 +109,7 @@ func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery,
 		q.logger.Info("job is aborted", append(q.logAttrs(kind, d), "reason", err)...)
 	case isLast || stream.IsRejection(err):
 		q.logger.Error("job is dead", append(q.logAttrs(kind, d), "error", err)...)
+		client.NoteDeathLogged(ctx)
 	case q.isFirstWarning(kind, "failure") || number == 1: // the first failure may have been in another process
 		q.logger.Warn("job has failed, and is tried again", append(q.logAttrs(kind, d), "error", err)...)
 	}

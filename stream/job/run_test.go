@@ -162,3 +162,28 @@ func TestDeathThatNoHandlerSeesIsLogged(t *testing.T) {
 		r.wantLog(1, "is dead", "id=a", "soon")
 	})
 }
+
+// The queue does not log a death that the worker has logged.
+func TestDeathIsLoggedOnce(t *testing.T) {
+	for _, deadLetter := range []string{"", "dead"} {
+		withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1}}, func(r *rig) {
+			if deadLetter != "" {
+				kit.Must(r.client.Admin().EnsureTopic(r.Context(), deadLetter, stream.TopicConfig{}))(r)
+				kit.Check(r, r.q.Close(r.Context()))
+				r.config.Queue.DeadLetter = deadLetter
+				r.open()
+			}
+			r.run(func(_ ctxType, j *textJob) error {
+				if j.ID == "rejected" {
+					return stream.Reject(errBroken)
+				}
+				return errBroken
+			})
+			r.enqueue("rejected")
+			r.enqueue("failed")
+			kit.Advance(10 * time.Second)
+			r.wantLog(1, "is dead", "id=rejected")
+			r.wantLog(1, "is dead", "id=failed")
+		})
+	}
+}

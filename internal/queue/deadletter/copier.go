@@ -140,6 +140,8 @@ func (c *Copier) endCopy(job *deadJob, topic string, copyErr error) {
 	switch {
 	case errors.Is(copyErr, kafka.ErrRecordTooLarge) || errors.Is(copyErr, kafka.ErrInvalidRecord):
 		e.Reason = kafka.Shorten(fmt.Sprintf("; dead-letter topic %s has no copy: %v", topic, copyErr), rules.MaxReason/2)
+		p.Queue.Drops.Warn("dead-letter topic refuses the copy", "queue", p.Queue.Name, "partition", p.TP, "offset", job.status.Offset,
+			"error", copyErr)
 	case copyErr != nil:
 		e = c.copyFailedEvent(p, fmt.Errorf("cannot copy %s offset %d to dead-letter topic %s: %w", p.TP, job.status.Offset,
 			topic, kafka.Certain(copyErr)))

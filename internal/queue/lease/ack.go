@@ -44,6 +44,8 @@ type Ack struct {
 	IsOrderly bool
 	// IsAbortion says that a Reject cancels the job with its descendants.
 	IsAbortion bool
+	// IsDeathLogged says that the worker has logged the death that a Release or Reject causes.
+	IsDeathLogged bool
 
 	isSilent     bool          // the queue has made it, because the holder did not answer
 	kindAttempts int32         // with isSilent
@@ -64,6 +66,7 @@ func AckOf(result client.Ack) Ack {
 	a.Extends = result.Extends
 	a.IsOrderly = result.IsOrderly
 	a.IsAbortion = result.IsAbortion
+	a.IsDeathLogged = result.IsDeathLogged
 	if result.IsSuspension {
 		a.Type = Suspend
 	}
@@ -197,7 +200,7 @@ func (l *Lease) eventOf(a Ack) rules.Event {
 		Kind: kinds[a.Type], Reason: a.Reason, IsSpared: a.spared, IsExtended: a.Extends, Before: l.before, StartedAt: l.startedAt,
 		RecordTime: l.recordTime, Result: a.result, IsCommitted: a.isCommitted, Worker: l.holder.Name,
 		RetryAt:  q.Clock.ElapsedAfter(q.Now, a.Delay) + l.partition.SteadyShift,
-		IsSilent: a.isSilent && l.number != 0, KindAttempts: a.kindAttempts, IsContinued: a.isContinued,
+		IsSilent: a.isSilent && l.number != 0, KindAttempts: a.kindAttempts, IsContinued: a.isContinued, IsDeathLogged: a.IsDeathLogged,
 	}
 	switch {
 	case a.Type == Reject && a.IsAbortion:

@@ -97,20 +97,21 @@ func (k EventKind) IsEdit() bool {
 type Event struct {
 	Kind EventKind
 
-	IsDuplicate  bool // Classified, RanNow: another job blocks its id
-	IsSuperseded bool // Classified, RanNow: a later record has replaced it already
-	IsBehindTxn  bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
-	WasHeld      bool // GotSlot: it has really waited for the slot
-	IsUnclaimed  bool // SetAside: no worker runs its kind
-	IsAlone      bool // Started: no other job of the queue runs beside it
-	IsSpared     bool // Released: this does not use up its last attempt
-	IsSilent     bool // Released: a worker in another process has let its numbered lease run out
-	IsExtended   bool // Released: the job gets another attempt, whatever the queue's limit
-	IsCommitted  bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
-	IsOverdue    bool // Replaced: the limit of its debounce has run out
-	IsNextRound  bool // Replaced: by its own next round, so it is about to succeed
-	IsContinued  bool // Suspended: it begins a further round
-	IsRepair     bool // RanNow: a repair caused it, and has an event of its own in the timeline
+	IsDuplicate   bool // Classified, RanNow: another job blocks its id
+	IsSuperseded  bool // Classified, RanNow: a later record has replaced it already
+	IsBehindTxn   bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
+	WasHeld       bool // GotSlot: it has really waited for the slot
+	IsUnclaimed   bool // SetAside: no worker runs its kind
+	IsAlone       bool // Started: no other job of the queue runs beside it
+	IsSpared      bool // Released: this does not use up its last attempt
+	IsSilent      bool // Released: a worker in another process has let its numbered lease run out
+	IsExtended    bool // Released: the job gets another attempt, whatever the queue's limit
+	IsCommitted   bool // Accepted: it counts even if the job has been replaced, since a transaction has finished it or it is overdue
+	IsOverdue     bool // Replaced: the limit of its debounce has run out
+	IsNextRound   bool // Replaced: by its own next round, so it is about to succeed
+	IsContinued   bool // Suspended: it begins a further round
+	IsRepair      bool // RanNow: a repair caused it, and has an event of its own in the timeline
+	IsDeathLogged bool // Released, Rejected: the worker has logged that the job is dead
 
 	Doubt Doubt // where an attempt ends
 	Order Order // Cancelled, Replaced

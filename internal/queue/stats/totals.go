@@ -33,12 +33,12 @@ type Times struct {
 	Run  kafka.Histogram // from there to the end of its lease
 }
 
-// Count counts the change of a job from the status old, and reports whether that was its death.
-func (t *Totals) Count(old, job *jobtable.Job, e *rules.Event) (hasDied bool) {
+// Count counts the change of a job from the status old.
+func (t *Totals) Count(old, job *jobtable.Job, e *rules.Event) {
 	c := &t.Counts
 	n := job.Len()
 	if old.Is(jobtable.Cancelled) && !e.IsCommitted {
-		return false
+		return
 	}
 	switch {
 	case e.IsDuplicate:
@@ -61,11 +61,9 @@ func (t *Totals) Count(old, job *jobtable.Job, e *rules.Event) (hasDied bool) {
 	}
 
 	countsAsDead := func(s jobtable.State) bool { return s == jobtable.Dead || s == jobtable.CopyFailed }
-	hasDied = countsAsDead(job.State) && !countsAsDead(old.State)
-	if hasDied {
+	if countsAsDead(job.State) && !countsAsDead(old.State) {
 		c.Died += n
 	}
-	return hasDied
 }
 
 // KindCounts are the totals of the attempts at the jobs with one kafka.HeaderKind, since the engine was opened.

@@ -226,6 +226,7 @@ func (a *ackCall) arguments(c *codec) {
 		c.flag(&r.Extends)
 		c.flag(&r.IsOrderly)
 		c.flag(&r.IsAbortion)
+		c.flag(&r.IsDeathLogged)
 	})
 	list(c, &a.unanswered, number)
 	number(c, &a.wait)

@@ -68,7 +68,7 @@ func sampleCalls() []call {
 		Notes: []client.SavedNote{{Name: "n", Value: []byte("v")}}, Next: "o", Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
 		WasInterrupted: true,
 	}
-	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at, Extends: true, IsOrderly: true, IsAbortion: true}
+	ack := lease.Ack{Type: lease.Suspend, Delay: 4, Reason: "e", Until: at, Extends: true, IsOrderly: true, IsAbortion: true, IsDeathLogged: true}
 	declared := declaration{1, []kinds.Kind{{Name: "k", MaxAttempts: 3}}}
 	ticket := wait.Ticket{ID: "id", At: &place, Timestamp: 5, Checksum: math.MaxUint32, Kind: "k"}
 	second := timed{new(time.Second)}
