@@ -56,8 +56,8 @@ func keptClauses(p *broker.Partition, ofTopic broker.Readers) (clauses []string,
 		clauses = append(clauses, fmt.Sprintf("%v keeps the records from offset %d on the disk", slowest, from))
 	}
 	for _, r := range readers {
-		if open, dead := r.Jobs(); open+dead > 0 {
-			clauses = append(clauses, fmt.Sprintf("%v keeps %d open and %d dead jobs on the disk", r, open, dead))
+		if len(r.Open)+len(r.Dead) > 0 {
+			clauses = append(clauses, fmt.Sprintf("%v keeps its open and dead jobs on the disk", r))
 		}
 		if len(r.Finished) > 0 {
 			clauses = append(clauses, fmt.Sprintf("%v keeps the finished jobs of its history on the disk", r))

@@ -28,19 +28,21 @@ func queuesList(a *app) *cobra.Command {
 	var req ops.GroupRequest
 	c := dirCommand("list", `List queues, and count the jobs that they have not finished
 
+OPEN counts the jobs that are neither finished nor dead.
+CLIENTS counts the programs' queues and Kafka clients that have the queue open. In JSON, that number is "open".
 A record that the queue has not read yet counts as ready. 'runnel queues jobs' reads all first.
 Of a share group on Kafka, all unfinished jobs count as ready.`,
 		"runnel queues ./data",
 		func(dir string) error {
 			table := a.out.table("QUEUE", "OPEN", "PAUSED", "READY", "SCHEDULED", "HELD", "IN-WORK", "OVERRUNNING",
-				"WAITING", "DEAD", "OLDEST", "TOPICS")
+				"WAITING", "DEAD", "OLDEST", "TOPICS", "CLIENTS")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
 				if q.IsShareGroup {
-					return table.row(jsonShareGroup{Queue: q}, q.Group, q.Open, "", q.Ready, "", "", "", "", "", "",
-						notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","))
+					return table.row(jsonShareGroup{Queue: q}, q.Group, q.OpenJobs(), "", q.Ready, "", "", "", "", "", "",
+						notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","), q.Open)
 				}
-				return table.row(q, q.Group, q.Open, yesOrNo(q.Paused), q.Ready, q.Scheduled, q.Held, q.InWork,
-					q.Overrunning, q.Waiting, q.Dead, notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","))
+				return table.row(q, q.Group, q.OpenJobs(), yesOrNo(q.Paused), q.Ready, q.Scheduled, q.Held, q.InWork,
+					q.Overrunning, q.Waiting, q.Dead, notation.FormatAge(q.OldestMillis), strings.Join(q.Topics, ","), q.Open)
 			})
 		})
 	workQueues.flag(c, &req.Group, false)
@@ -78,8 +80,8 @@ func (a *app) printShareGroup(q ops.Queue) error {
 	err := a.out.result(jsonShareGroup{Queue: q}, "queue %s, a share group", q.Group)
 	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
 	line("topics", strings.Join(q.Topics, ","))
-	line("open", q.Open)
-	line("unfinished", q.Ready)
+	line("clients", q.Open)
+	line("open", q.OpenJobs())
 	line("oldest", notation.FormatAge(q.OldestMillis))
 	for _, s := range meta.QueueSettings {
 		if s.NotOnCluster == "" && (s.IsTopic || s.Number(q.Settings) > 0) {
@@ -125,7 +127,7 @@ func (a *app) printQueue(q ops.Queue) error {
 	err := a.out.result(q, "queue %s", q.Group)
 	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
 	line("topics", strings.Join(q.Topics, ","))
-	line("open", q.Open)
+	line("clients", q.Open)
 	member := "Kafka client"
 	if q.Keeper != nil {
 		line("keeper", q.Keeper)
@@ -138,6 +140,7 @@ func (a *app) printQueue(q ops.Queue) error {
 		line(member, describeClient(c))
 	}
 	line("paused", yesOrNo(q.Paused))
+	line("open", q.OpenJobs())
 	line("ready", q.Ready)
 	line("scheduled", q.Scheduled)
 	line("next due", optional(q.NextDue, formatMillis))

@@ -178,7 +178,7 @@ func TestServersWithALostQueue(t *testing.T) {
 	atTestTime(t, func(t *testing.T) {
 		f := newServers(t, true, fillTwoQueues)
 		kit.Check(t, f.connect("admin", false).Admin().DeleteTopic(t.Context(), "_runnel.first.state"))
-		kit.Contains(t, f.record("queues --servers $BROKER", ""), "second  0", "! error: queue first:", "the topic has been deleted")
+		kit.Contains(t, f.record("queues --servers $BROKER", ""), "second  1", "! error: queue first:", "the topic has been deleted")
 		kit.Contains(t, f.record("queues jobs --servers $BROKER", ""), "second has failed", "! error: queue first:")
 		kit.Contains(t, f.record("queues delete --servers $BROKER first", ""), "queue first deleted")
 		_, _, status := f.run("queues --servers $BROKER", "")

@@ -33,17 +33,6 @@ func (r Reader) String() string {
 	return "group " + kafka.Printable(r.Name)
 }
 
-// Jobs counts the offsets in Open and in Dead.
-func (r Reader) Jobs() (open, dead int64) {
-	for _, x := range r.Open {
-		open += x.To - x.From
-	}
-	for _, x := range r.Dead {
-		dead += x.To - x.From
-	}
-	return open, dead
-}
-
 // Readers lists a topic's queues, and the groups that subscribe to it or have committed an offset in it.
 type Readers struct {
 	queues    []*queue.Queue

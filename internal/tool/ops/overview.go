@@ -81,6 +81,9 @@ type QueueSummary struct {
 // Backlog counts the jobs that are due and neither finished nor dead.
 func (q Queue) Backlog() int64 { return q.Ready + q.Held + q.InWork + q.Waiting }
 
+// OpenJobs counts the jobs that are neither finished nor dead.
+func (q Queue) OpenJobs() int64 { return q.Backlog() + q.Scheduled }
+
 func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out Out[Overview]) error {
 	e := b.engine
 	if e == nil {

@@ -100,6 +100,7 @@ type overviewScreen struct {
 	Charts     []chart
 	UsedBytes  int64 // of the file system
 	Dead       int64
+	Retrying   int
 	Oldest     oldestReader
 }
 
@@ -130,6 +131,7 @@ func (v *visit) showOverview() error {
 	}
 	for _, q := range o.Queues {
 		s.Dead += q.Dead
+		s.Retrying += int(q.Waiting)
 		if q.OldestMillis > s.Oldest.Millis {
 			s.Oldest = oldestReader{"queue", q.Group, q.OldestMillis}
 		}

@@ -51,7 +51,7 @@ func TestDeleteFinishedKeepsOpenAndDeadJobs(t *testing.T) {
 		if n, files := rig.LogBytes(t, g.FS, "/data", rig.Jobs0); n > 1000 || files > 3 || rig.StartOf(t, g.Eng, rig.Jobs0) == 0 {
 			t.Errorf("%d bytes in %d segments, from offset %d", n, files, rig.StartOf(t, g.Eng, rig.Jobs0))
 		}
-		g.Explains("q", "queue q keeps 1 open and 3 dead jobs on the disk")
+		g.Explains("q", "queue q keeps its open and dead jobs on the disk")
 
 		ops := g.Sim().Ops()
 		kit.Advance(time.Hour)
