@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/client"
@@ -89,6 +90,18 @@ type ProducerConfig struct {
 	// QueueConfig.MaxOpenJobs, MaxOpenJobsPerKey and MaxWait. By default the call waits for room until its context ends, and calls that
 	// wait get room in the order of their arrival. A produce callback never waits.
 	FailWhenFull bool
+
+	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
+	producerPart
+}
+
+type producerPart = hidden.Part[producerInside]
+
+// producerInside has the settings that only runnel perf needs.
+type producerInside struct {
+	// SendsAcks makes a cluster's producer ask the brokers for Acks, as Kafka's producer does, in place of acks=all. Records can then be
+	// lost or repeated when a leader changes. It has no effect with a Name or a TransactionalID.
+	SendsAcks bool
 }
 
 // Defaults of ProducerConfig that apply only to an engine. The defaults that a cluster shares are in internal/client.

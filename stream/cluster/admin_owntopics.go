@@ -53,6 +53,16 @@ func (a admin) InSyncReplicas(ctx context.Context, topic string) (int, error) {
 	return m[topic].inSync[0], nil
 }
 
+// BrokerSettings returns the settings of some broker. With them, runnel perf says whether a Runnel server waits for its sync.
+func (a admin) BrokerSettings(ctx context.Context) (map[string]string, error) {
+	brokers, err := a.liveBrokers(ctx)
+	if err != nil || len(brokers) == 0 {
+		return nil, err
+	}
+	settings, _, err := a.conn.settings(ctx, brokerResource(brokers[0].NodeID))
+	return settings, err
+}
+
 // TopicSettings implements owntopic.Cluster.
 func (a admin) TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error) {
 	return a.conn.settings(ctx, topicResource(topic))

@@ -21,7 +21,7 @@ import (
 )
 
 // producer implements stream.Producer. It sends every batch idempotently with acks=all, so that records of all Acks
-// levels keep one order and are written once.
+// levels keep one order and are written once. Only runnel perf sends other levels (producer_acks.go).
 //
 // A record is appended to its partition's last batch (producer_buffer.go). Each partition with batches has a goroutine
 // that sends them in order (producer_send.go), perhaps several at a time (producer_window.go). A named producer has one for all
@@ -31,6 +31,7 @@ type producer struct {
 	client      *clusterClient
 	config      stream.ProducerConfig
 	conn        *conn
+	acks        int16       // see requiredAcks
 	requestRoom int         // see Options.requestRoom
 	window      int         // see windowSize
 	session     *txnSession // nil without a Name or TransactionalID
@@ -110,7 +111,8 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	if id != "" {
 		p.session = newTxnSession(p, id)
 	}
-	if p.conn, err = c.newConn(); err != nil {
+	p.acks = p.requiredAcks()
+	if p.conn, err = c.newConn(p.connOptions()...); err != nil {
 		return nil, err
 	}
 

@@ -46,6 +46,9 @@ func (p *producer) firstID(ctx context.Context) (producerID, error) {
 
 // nextID returns the id for a partition that has none. A partition never gets an id twice, since its sequences start at 0 with each.
 func (p *producer) nextID(ctx context.Context, pp *partitionProducer) (id producerID, err error) {
+	if p.acks == acksNone { // a batch that is refused unnoticed would leave a gap in the sequences, and so have all later ones refused
+		return noProducerID, nil
+	}
 	if pp.hasHadID {
 		return p.conn.initProducerID(ctx, "", 0, noProducerID)
 	}

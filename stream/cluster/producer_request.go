@@ -206,8 +206,7 @@ func (r watchedRequest) AppendTo(dst []byte) []byte {
 func (p *producer) sendRequest(leader int32, request *produceRequest) (err error) {
 	calls := request.calls
 
-	// Acks -1 is acks=all, which an idempotent producer must use.
-	req := &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: millis(replicationTimeout)}
+	req := &kmsg.ProduceRequest{Acks: p.acks, TimeoutMillis: millis(replicationTimeout)}
 	ctx, check := p.ctx, p.topicCheckOf(leader)
 	if p.session != nil {
 		req.TransactionID = &p.session.name
@@ -229,6 +228,9 @@ func (p *producer) sendRequest(leader int32, request *produceRequest) (err error
 		req.Topics = append(req.Topics, t)
 	}
 
+	if p.acks == acksNone {
+		return p.sendUnanswered(ctx, leader, req, request)
+	}
 	start := time.Now()
 	resp, err := p.conn.Broker(int(leader)).Request(ctx, watchedRequest{req, request.leaves})
 	if err != nil {

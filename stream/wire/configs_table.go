@@ -206,6 +206,7 @@ func (c *conn) brokerEntries() (out []configEntry) {
 	add("max.connections", anInt, c.o.MaxConnections)
 	add("node.id", anInt, nodeID)
 	add("num.partitions", anInt, c.defaultPartitions())
+	add("runnel.ack.before.sync", aBool, c.o.AckBeforeSync)
 	add("socket.request.max.bytes", anInt, c.o.MaxRequestBytes)
 	slices.SortFunc(out, func(a, b configEntry) int { return strings.Compare(a.Name, b.Name) })
 	return out

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -72,6 +73,7 @@ func (req PerfRequest) producerConfig() stream.ProducerConfig {
 		MaxMessageBytes: cmp.Or(t.MaxMessageBytes, max(req.largestValue(), req.BatchSize, 1<<20)+1<<10),
 		FailWhenFull:    true, // no reader may be running
 	}
+	hidden.Of(&config).SendsAcks = true
 	if req.TransactionalID != "" {
 		config.TransactionTimeout = t.TransactionTimeout
 	}
@@ -236,5 +238,16 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
-	return m.finish(m.elapsed())
+	took := m.elapsed()
+	w.noteRepeats(out)
+	return m.finish(took)
+}
+
+// noteRepeats says if compression has had an easier task than in production, since batches have held a payload more than once.
+func (w *perfWriter) noteRepeats(o Observer) {
+	sent, payloads := w.Metrics(), int64(len(w.req.Payloads))
+	if payloads > 0 && sent.Records > payloads*sent.Batches && sent.WrittenBytes < sent.Bytes {
+		o.Notef("the values of --payload-file repeat within a batch, so compression has made the batches %.1f times smaller; "+
+			"real records shrink less, so give it more values", float64(sent.Bytes)/float64(sent.WrittenBytes))
+	}
 }
