@@ -256,6 +256,7 @@ func TestTortureErrors(t *testing.T) {
 		`"stall:3" is not a fault`:       {"--only", "stall:3"},
 		"are for --format lines":         {"--format", "csv"},
 		"--check replaces the":           {"--check", "true", "--exactly-once"},
+		"--partitions is above 1000":     {"--output", "out", "--partitions", "1000000"},
 		"after --":                       {"python3", "-u"},
 	} {
 		stdout, stderr, status := f.run("fails", flags...)

@@ -116,6 +116,8 @@ func (c Config) withDefaults() (Config, error) {
 		refuse(only.Mark > c.inputCounts()[only.Name], "the input lacks the place for %s", only.Describe())
 	}
 	refuse(min(c.Partitions, c.MaxRuns, c.Parallel) < 0 || min(c.Quiet, c.Patience, c.Grace) < 0, "a number or a duration is negative")
+	const maxPartitions = 1000 // each run creates all of them, and looks at each many times
+	refuse(c.Partitions > maxPartitions, "%s is above %d", name(verdict.SettingPartitions), maxPartitions)
 	refuse(c.Patience < c.Quiet, "%s is shorter than %s", name(verdict.SettingPatience), name(verdict.SettingQuiet))
 	for _, part := range c.Ignore {
 		refuse(!verdict.IsPart(part), "%s has %q; want key, value, or a field of a JSON value such as value.created_at",
