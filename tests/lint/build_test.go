@@ -27,7 +27,7 @@ var maxGenericMethods = map[string]int{
 	"stream/state":      241,
 	"stream/cron":       240,
 	"stream/outbox":     251,
-	"stream/streamtest": 305,
+	"stream/streamtest": 306,
 	"stream/cluster":    290,
 	"stream/wire":       280,
 	"stream/web":        280,
