@@ -7,7 +7,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -157,17 +156,10 @@ func withoutUnit(setting, value string) string {
 	if strings.TrimRight(value, "0123456789. ") != value {
 		return value
 	}
-	if strings.Contains(value, ",") { // 1,5GB would be read as 15GB
-		return value
-	}
-	// 6M may mean months, and less than a millisecond would become 0. Either could remove records that should stay.
-	ms, err := notation.ParseDuration(value)
-	beforeTime, _, _ := strings.Cut(value, "T") // after ISO 8601's T, M is minutes
-	maybeMonths := strings.Contains(beforeTime, "M")
-	if err == nil && ms > 0 && !maybeMonths && strings.HasSuffix(setting, ".ms") {
+	if ms, err := notation.ParseDuration(value); err == nil && ms > 0 && strings.HasSuffix(setting, ".ms") {
 		return fmt.Sprint(ms)
 	}
-	if size, err := humanize.ParseBytes(value); err == nil && strings.HasSuffix(setting, ".bytes") {
+	if size, err := notation.ParseSize(value); err == nil && strings.HasSuffix(setting, ".bytes") {
 		return fmt.Sprint(size)
 	}
 	return value

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -78,7 +79,7 @@ func (a *app) execute(args []string) int {
 	if len(args) > 0 && commandHints[args[0]] != "" {
 		text = fmt.Sprintf("unknown command %q; %s", args[0], commandHints[args[0]])
 	}
-	a.out.message("error", text)
+	a.out.message("error", notation.Abridge(text))
 	if errors.Is(err, stream.ErrCorrupt) {
 		return exitDamage
 	}

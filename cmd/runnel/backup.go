@@ -2,14 +2,13 @@ package main
 
 import (
 	"errors"
-	"math"
 	"path/filepath"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
 
@@ -52,11 +51,11 @@ func withDestination(c *cobra.Command, arguments string, req *ops.BackupRequest)
 	}
 	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs)
 	c.Flags().Func("throttle", "`bytes` a second, such as 50MiB; -1: no limit", func(s string) error {
-		n, err := humanize.ParseBytes(strings.TrimSuffix(s, "/s"))
-		req.Rate = int64(n)
+		n, err := notation.ParseSize(strings.TrimSuffix(s, "/s"))
+		req.Rate = n
 		if s == "-1" {
 			req.Rate = -1
-		} else if err != nil || n == 0 || n > math.MaxInt64 {
+		} else if err != nil || n == 0 {
 			return errors.New("want a size above 0, such as 50MiB, or -1")
 		}
 		return nil

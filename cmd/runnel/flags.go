@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,6 +36,30 @@ func parseNumber[T int32 | int64](s string, least T) (T, error) {
 		return 0, fmt.Errorf("want at least %d", least)
 	}
 	return T(n), nil
+}
+
+// readDecimals makes the integer flags of a command, and of those below it, read decimal numbers. pflag would read 010 as 8.
+func readDecimals(c *cobra.Command) {
+	wrap := func(flag *pflag.Flag) {
+		if _, isWrapped := flag.Value.(decimal); !isWrapped && slices.Contains([]string{"int", "int32", "int64"}, flag.Value.Type()) {
+			flag.Value = decimal{flag.Value}
+		}
+	}
+	c.Flags().VisitAll(wrap)
+	c.PersistentFlags().VisitAll(wrap)
+	for _, sub := range c.Commands() {
+		readDecimals(sub)
+	}
+}
+
+type decimal struct{ pflag.Value }
+
+func (d decimal) Set(s string) error {
+	n, err := parseNumber(s, int64(math.MinInt64))
+	if err != nil {
+		return err
+	}
+	return d.Value.Set(strconv.FormatInt(n, 10))
 }
 
 // durationFlag adds a flag for a duration above 0.

@@ -27,7 +27,8 @@ For a Runnel server or a Kafka cluster, queues, schedules, state, produce, perf,
 
 The name of a topic, group or processor may follow DIR in place of its flag. Kafka's spelling works too: topics DIR --describe.
 A duration is written like 90m, 2d or PT1H30M. A time is ISO 8601, in UTC unless it has a zone, or milliseconds
-since 1970. A number that looks like seconds, microseconds or a date is an error.
+since 1970. A number that looks like seconds, microseconds or a date is an error. A size is written like 500, 64KiB or 1.5GB,
+where k, M and G without the i are powers of 1000.
 
 With --json, an unknown figure is null, and a name that is not UTF-8 is {"base64": "…"}. Notes and errors go to
 standard error, as {"note": "…"} and {"error": "…"}.
@@ -54,6 +55,7 @@ reader of the output has gone. A second signal kills the command.`,
 		root.AddCommand(build(a))
 	}
 	acceptSynonyms(root)
+	readDecimals(root)
 	return root
 }
 

@@ -2,6 +2,7 @@ package notation
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -44,4 +45,33 @@ func replaceUnsafe(s string, replace func(char string) string) string {
 		i += n
 	}
 	return b.String() + s[copied:]
+}
+
+// Abridge cuts the middle out of each line that is too long to read, as when a message repeats a huge piece of its input.
+func Abridge(text string) string {
+	const longest, kept = 1500, 250
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if len(line) > longest {
+			lines[i] = strings.ToValidUTF8(line[:kept]+" ... "+line[len(line)-kept:], "")
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// ListNames joins the names that a file has, each once. It shortens long ones, and ends after a hundred.
+func ListNames(names []string) string {
+	const most, longest = 100, 60
+	var listed []string
+	for _, name := range names {
+		name = kafka.Shorten(name, longest)
+		if slices.Contains(listed, name) {
+			continue
+		}
+		if len(listed) == most {
+			return strings.Join(listed, ", ") + " and more"
+		}
+		listed = append(listed, name)
+	}
+	return strings.Join(listed, ", ")
 }

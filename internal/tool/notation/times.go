@@ -1,4 +1,4 @@
-// Package notation reads and writes times and text as the command and the web page show them.
+// Package notation reads and writes times, sizes and text as the command and the web page show them.
 package notation
 
 import (
@@ -41,7 +41,11 @@ func ParseTime(s string) (int64, error) {
 // durationParts splits off the days, and the letters P and T of ISO 8601. There, M before T would mean months.
 var durationParts = regexp.MustCompile(`^(?:p(?:(\d{1,5})d)?(?:t(\d.*))?|(?:(\d{1,5})d)?(\d.*)?)$`)
 
-// ParseDuration returns the ms of a duration like 90m or 2d12h, or like P2DT12H as Kafka's tools take it.
+// maybeMonths matches a capital M that follows neither hours nor the T of ISO 8601.
+var maybeMonths = regexp.MustCompile(`^[^HhTt]*M($|\d)`)
+
+// ParseDuration returns the ms of a duration like 90m or 2d12h, or like P2DT12H as Kafka's tools take it. It refuses 6M, which may mean
+// months, and parts of a millisecond.
 func ParseDuration(s string) (int64, error) {
 	invalid := errors.New("want a duration like 90m, 2d or PT1H30M")
 	m := durationParts.FindStringSubmatch(strings.ToLower(s))
@@ -50,8 +54,13 @@ func ParseDuration(s string) (int64, error) {
 	}
 	days, _ := strconv.ParseInt(m[1]+m[3], 10, 64)
 	rest, err := time.ParseDuration("0s" + m[2] + m[4])
-	if err != nil {
+	switch {
+	case err != nil:
 		return 0, invalid
+	case maybeMonths.MatchString(s):
+		return 0, errors.New("M may mean months; write minutes like 6m, and days like 180d")
+	case rest%time.Millisecond != 0:
+		return 0, errors.New("want whole milliseconds")
 	}
 	return days*humanize.Day.Milliseconds() + rest.Milliseconds(), nil
 }

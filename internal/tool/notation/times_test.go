@@ -17,7 +17,7 @@ func FuzzTimes(f *testing.F) {
 		"2026-03-01": now - 3*hour, "1772334000000": now, "1772334000": invalid, "20260301": invalid,
 		"2026-03-01-03": invalid, "01/03/2026": invalid, "1969-12-31": invalid,
 		"1.5h": 1.5 * hour, "2d1h": 49 * hour, "P1DT60M": 25 * hour, "P1M": invalid, "15": invalid, "-1h": invalid,
-		"": invalid,
+		"": invalid, "6M": invalid, "6M12h": invalid, "1H30M": 1.5 * hour, "PT30M": 0.5 * hour, "5MS": 5, "500us": invalid, "1.5ms": invalid,
 	}
 	for s := range want {
 		f.Add(s)
