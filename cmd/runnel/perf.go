@@ -1,7 +1,9 @@
 package main
 
 import (
+	"crypto/rand"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -49,7 +51,7 @@ func perfProduceCommand(a *app) *cobra.Command {
 Values are random capital letters, or those of --payload-file. Latency runs from the call to the acknowledgement.
 Without --throughput the producer's buffer can fill, and latency then includes the time spent there.
 To time each record costs about as much as to send it, so perf run reaches a higher rate.
-Inside a running program, the file may have up to 130 000 values and 24 MiB.
+The file may have up to a million values and 256 MiB, or inside a running program 130 000 and 24 MiB.
 A missing directory or topic is created. The records stay, so a topic that ends in other records is refused.
 
 With --servers, each partition has five batches in flight, or fewer if max.in.flight.requests.per.connection says so.
@@ -63,8 +65,12 @@ The check of an existing topic needs the right to read it.
 runnel perf produce ./scratch --topic test --throughput 50000 --producer-props acks=1 buffer.memory=67108864
 runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jsonl --compression-type zstd`,
 		func(dir string) error {
+			req.BatchSize = max(req.BatchSize, 1) // to Kafka, 0 is no batching, and to a Runnel producer the default
 			if c.Flags().Changed("transaction-duration-ms") && req.TransactionalID == "" {
-				a.out.Notef("--transaction-duration-ms has no effect without --transactional-id")
+				req.TransactionalID = ops.Text("runnel-perf-" + strings.ToLower(rand.Text()))
+			}
+			if a.usesServers() && req.TransactionalID != "" && (req.Acks == stream.AcksNone || req.Acks == stream.AcksWritten) {
+				a.out.Notef("--acks has no effect: a transaction is sent with acks=all")
 			}
 			return a.measure(c, dir, ops.PerfProduce, req, "sent")
 		})
@@ -74,9 +80,9 @@ runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jso
 		"the `keys`: none (default), range (in turn) or random")
 	c.Flags().Int64Var(&req.KeyRange, "record-key-range", 0, "`number` of different keys, which are decimal numbers from 0")
 	millisFlag(c, &req.Linger, "linger-ms", 0, "`ms` that a batch waits for more records")
-	c.Flags().IntVar(&req.BatchSize, "batch-size", 16<<10, "`bytes` at which a batch is full")
+	c.Flags().IntVar(&req.BatchSize, "batch-size", 16<<10, "`bytes` at which a batch is full; 0: a batch for each record")
 	nameFlag(c, &req.TransactionalID, "transactional-id", "produce in transactions with this `id`")
-	millisFlag(c, &req.TxnDuration, "transaction-duration-ms", 3000, "`ms` after which a transaction is committed")
+	millisFlag(c, &req.TxnDuration, "transaction-duration-ms", 3000, "produce in transactions, and commit each after so many `ms`")
 	a.addPerfProperties(a.acceptServersWithoutQueues(c), &req, producerProperties)
 	c.Flags().AddFlag(&pflag.Flag{Name: "producer-props", Value: c.Flag("property").Value, Hidden: true})
 	return c
@@ -88,7 +94,7 @@ func perfConsumeCommand(a *app) *cobra.Command {
 	var c *cobra.Command
 	c = dirCommand("consume", `Measure a consumer, like kafka-consumer-perf-test
 
-It reads all partitions without a group, and commits nothing.
+It reads all partitions without a group, and commits nothing. Records that were written or read lately come from the page cache.
 Without --timeout, it waits up to 3 minutes for a record that a cluster has, since the link may be slow.
 
 --command-property is --property, and takes several settings. --consumer.config is --command-config. These settings are known:
@@ -162,7 +168,7 @@ func perfWriteFlags(c *cobra.Command, req *ops.PerfRequest, records int64) {
 	c.Flags().Float64Var(&req.Throughput, "throughput", -1, "`records` a second at most; -1: no limit")
 	choiceFlag(c, &req.Acks, "acks", map[string]stream.Acks{
 		"0": stream.AcksNone, "1": stream.AcksWritten, "all": stream.AcksSynced, "-1": stream.AcksSynced,
-	}, "the `level`: 0, 1 (written), or all (synced; the default outside transactions)")
+	}, "the `level`: 0, 1 (written), or all (synced; on Kafka, replicated; the default outside transactions)")
 	compressionFlag(c, &req.Compression, "compression-type")
 }
 

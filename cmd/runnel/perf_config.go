@@ -5,22 +5,22 @@ import (
 	"io"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // This file reads the properties files of Kafka's tools, such as that of --producer.config.
 
-// maxConfigFileBytes leaves room for a chain of certificates.
-const maxConfigFileBytes = 1 << 20
-
-// unusedProperties are common in a file that several programs share, and change no result.
-var unusedProperties = []string{
-	"auto.offset.reset", "client.dns.lookup", "enable.auto.commit", "group.id", "key.deserializer", "session.timeout.ms", "value.deserializer",
-}
+const (
+	// maxConfigFileBytes leaves room for a chain of certificates.
+	maxConfigFileBytes = 1 << 20
+	// maxPropertyBytes leaves room for a hundred brokers.
+	maxPropertyBytes = 8 << 10
+)
 
 // A fileProperty is one setting of a file.
 type fileProperty struct {
@@ -28,7 +28,8 @@ type fileProperty struct {
 	name, value string
 }
 
-// applyFile sets the properties of a file, except for those that the command line has set.
+// applyFile sets the properties of a file, except for those that the command line has set. Several programs may share the file, so it
+// only notes the names that it does not know. Those of a login are refused, since skipping one could weaken the connection.
 func (s *perfSettings) applyFile(name string) error {
 	text, err := readConfigFile(name)
 	if err != nil {
@@ -37,10 +38,9 @@ func (s *perfSettings) applyFile(name string) error {
 	s.isInFile = true
 	var ignored []string
 	for _, p := range parseProperties(text) {
-		isForOthers := producerProperties[p.name] != nil || consumerProperties[p.name] != nil || slices.Contains(unusedProperties, p.name)
 		switch {
 		case s.given[p.name]:
-		case s.properties[p.name] == nil && isForOthers:
+		case s.properties[p.name] == nil && !isForALogin(p.name):
 			ignored = append(ignored, p.name)
 		default:
 			if err := s.set(p.name, p.value); err != nil {
@@ -49,7 +49,7 @@ func (s *perfSettings) applyFile(name string) error {
 		}
 	}
 	if len(ignored) > 0 {
-		s.a.out.Notef("%s: these have no effect on this command: %s", name, strings.Join(ignored, ", "))
+		s.a.out.Notef("%s: these have no effect on this command: %s", name, notation.ListNames(ignored))
 	}
 	return nil
 }

@@ -46,8 +46,10 @@ func TestPerfReadsConfigFiles(t *testing.T) {
 		write("acks=1\nsasl.jaas.config=PlainLoginModule required \\\n  password=\"secret\";\n")
 		output := f.expect(produce, 2, "line 2: unknown property sasl.jaas.config; for a login, use")
 		kit.Eq(t, "the password is shown", strings.Contains(output, "secret"), false)
-		write("partitioner.class=Own\n")
-		f.expect(produce, 2, "line 1: unknown property partitioner.class")
+		write("security.providers=Own\n")
+		f.expect(produce, 2, "line 1: unknown property security.providers")
+		write("partitioner.class=Own\nmax.poll.records=5\nbootstrap.servers = PLAINTEXT://" + f.broker + ", " + f.broker + "\nmax.poll.records=6\n")
+		f.expect(produce, 0, "no effect on this command: partitioner.class, max.poll.records\n", "5 records sent")
 		f.expect(produce+".missing", 2, "client.missing")
 	})
 }

@@ -137,8 +137,12 @@ var producerProperties = withClientProperties(map[string]perfProperty{
 	"transaction.timeout.ms": withMillis(func(s *perfSettings, d time.Duration) { s.req.Tuning.TransactionTimeout = d }),
 
 	"enable.idempotence": func(s *perfSettings, value string) error {
-		if !strings.EqualFold(value, "true") {
-			s.a.out.Notef("enable.idempotence=%s has no effect: the producer has no such setting", value)
+		switch strings.ToLower(value) {
+		case "true":
+		case "false":
+			s.a.out.Notef("enable.idempotence=false has no effect: the producer has no such setting")
+		default:
+			return errors.New("want true or false")
 		}
 		return nil
 	},
@@ -228,6 +232,9 @@ func (a *app) addPerfProperties(c *cobra.Command, req *ops.PerfRequest, properti
 				return err
 			}
 		}
+		if a.usesServers() {
+			a.servers.seeds = splitBootstrapServers(strings.Join(a.servers.seeds, ","))
+		}
 		return checkArgs(c, args)
 	}
 }
@@ -235,15 +242,35 @@ func (a *app) addPerfProperties(c *cobra.Command, req *ops.PerfRequest, properti
 func (s *perfSettings) set(name, value string) error {
 	properties := s.properties
 	switch {
-	case strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl."):
+	case properties[name] == nil && isForALogin(name):
 		return fmt.Errorf("unknown property %s; %s", name, loginHint)
 	case properties[name] == nil:
 		return fmt.Errorf("unknown property %s; use %s", name, strings.Join(slices.Sorted(maps.Keys(properties)), ", "))
+	case len(value) > maxPropertyBytes:
+		return fmt.Errorf("property %s: the value is longer than %s", name, formatSize(maxPropertyBytes))
 	}
 	if err := properties[name](s, value); err != nil {
 		return fmt.Errorf("property %s: %w", name, err)
 	}
 	return nil
+}
+
+func isForALogin(property string) bool {
+	return strings.HasPrefix(property, "security.") || strings.HasPrefix(property, "ssl.") || strings.HasPrefix(property, "sasl.")
+}
+
+// listenerName is what Kafka's clients skip before an address, such as PLAINTEXT://. It does not choose the protocol.
+var listenerName = regexp.MustCompile(`^[\w.%-]*://`)
+
+// splitBootstrapServers returns the addresses of a list as Kafka's clients read it. A list without any yields one that is empty.
+func splitBootstrapServers(list string) (seeds []string) {
+	for address := range strings.FieldsSeq(strings.ReplaceAll(list, ",", " ")) {
+		seeds = append(seeds, listenerName.ReplaceAllString(address, ""))
+	}
+	if seeds == nil {
+		return []string{""}
+	}
+	return seeds
 }
 
 // wrapNames lists properties for the help, five on a line.

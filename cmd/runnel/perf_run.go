@@ -12,9 +12,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/internal/tool/perf"
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
@@ -57,6 +57,7 @@ func perfRunCommand(a *app) *cobra.Command {
 		Example: `  runnel perf run ./scratch
   runnel perf run ./scratch --keys even --producers 4 --sweep partitions=1,4,16,64,256 --report sweep.html
   runnel perf run ./scratch --rate 2000 --job-time 20ms --goal p99=100ms --sweep workers=32,64,128
+  runnel perf run ./scratch --rate 100 --job-time 50ms --workers 16 --keys skewed --per-key 1 --fail-share 0.01
   runnel perf run ./scratch --servers kafka1:9092 --workload 1-topic-16-partitions-1kb.yaml --duration 15s --acks 1`,
 		ValidArgsFunction: completeDir,
 		RunE:              r.run,
@@ -113,11 +114,11 @@ func (r *perfRun) addServers(c *cobra.Command) {
 }
 
 func (r *perfRun) setMaxDisk(text string) error {
-	size, err := humanize.ParseBytes(text)
+	size, err := notation.ParseSize(text)
 	if err != nil || size == 0 || size > 1<<50 {
 		return errors.New("want a size such as 500MiB or 20GiB")
 	}
-	r.options.MaxDisk = int64(size)
+	r.options.MaxDisk = size
 	return nil
 }
 
@@ -188,8 +189,12 @@ func (r *perfRun) plan(c *cobra.Command, dirs []string) (_ *perf.Plan, err error
 func (r *perfRun) workload() (w workload.Workload, err error) {
 	w = workload.Default()
 	if r.file != "" {
-		if w, err = workload.Load(r.file); err != nil {
+		var notes []string
+		if w, notes, err = workload.Load(r.file); err != nil {
 			return w, fmt.Errorf("--workload: %w", err)
+		}
+		for _, note := range notes {
+			r.a.out.Notef("%s: %s", r.file, note)
 		}
 	}
 	for _, override := range r.overrides {
@@ -217,7 +222,7 @@ func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Targe
 	}
 	for _, seeds := range r.servers {
 		flags := r.a.servers
-		flags.seeds = strings.Split(seeds, ",")
+		flags.seeds = splitBootstrapServers(seeds)
 		flags.options.ClientID = "runnel-perf"
 		if err := flags.load(); err != nil {
 			return nil, err
@@ -231,7 +236,7 @@ func (r *perfRun) targets(c *cobra.Command, dirs []string) (targets []perf.Targe
 			}
 			return own.connect(ctx)
 		}
-		targets = append(targets, perf.Target{Name: seeds, KafkaFlags: r.kafkaFlags(), Connect: connect})
+		targets = append(targets, perf.Target{Name: strings.Join(flags.seeds, ","), KafkaFlags: r.kafkaFlags(), Connect: connect})
 	}
 	return targets, nil
 }

@@ -7,8 +7,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kfake"
+
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/perf"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 // A run works on a directory, a Runnel server and Kafka in turn, and leaves each as it was.
@@ -29,7 +32,8 @@ func TestPerfRun(t *testing.T) {
 		before := names()
 		kind := map[bool]string{false: "a Runnel server", true: "Apache Kafka"}[isKafka]
 		const run = "perf run $TMP/new/scratch --servers $BROKER --rate 50 --duration 1s "
-		for _, flags := range []string{"--partitions 2 --members 2 --keys even", "--workers 2 --job-time 5ms", "--transaction 5 --backlog 2000"} {
+		for _, flags := range []string{"--partitions 2 --members 2 --keys even", "--workers 2 --job-time 5ms", "--transaction 5 --backlog 2000",
+			"--workers 2 --keys even --per-key 1 --job-ids true --fail-share 0.1 --send wait --producers 8"} {
 			output := f.expect(run+"--rounds 1 "+flags, 0, kind, "Runnel in this process", "an acknowledged record survives", "none was lost")
 			kit.Eq(t, "rows that keep up", strings.Count(output, "keeps up"), 2)
 		}
@@ -82,4 +86,20 @@ func TestPerfRunFiles(t *testing.T) {
 		f.expect("perf run", 2, "a directory or --servers is missing")
 		kit.Eq(t, "left in the data directory", kit.Must(filepath.Glob(filepath.Join(f.dir, "runnel-perf*")))(t), nil)
 	})
+}
+
+// The report promises a sync only if the server says that it waits for one.
+func TestPerfRunAsksTheServer(t *testing.T) {
+	for acksBeforeSync, want := range map[bool]string{false: "survives a power cut", true: "no power cut: the server has --ack-before-sync"} {
+		atTestTime(t, func(t *testing.T) {
+			f := newServers(t, false, nil)
+			var network kfake.VirtualNetwork
+			listener := kit.Must(network.Listen("tcp", f.broker))(t)
+			options := wire.Options{AckBeforeSync: acksBeforeSync, AllowRemote: true, Advertise: f.broker}
+			server := kit.Must(wire.Serve(f.engine, listener, &options))(t)
+			defer server.Close()
+			f.servers.Dial = server.Dial
+			f.expect("perf run --servers $BROKER --rate 50 --duration 1s --rounds 1", 0, want)
+		})
+	}
 }

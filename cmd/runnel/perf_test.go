@@ -1,19 +1,26 @@
 package main
 
 import (
+	"context"
+	"encoding/binary"
 	"io"
+	"maps"
 	"math"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
@@ -98,4 +105,141 @@ func TestPerfTakesKeysAndAWarmup(t *testing.T) {
 	f.expect(produce, 2, "holds records that perf did not write")
 	f.expect(produce+"--key-distribution range", 2, "go together")
 	f.expect(produce+"--warmup-records 100", 2, "must be below --num-records")
+}
+
+// produceRequests counts the Produce requests that clients write, by their acks.
+type produceRequests struct {
+	mu     sync.Mutex
+	counts map[int16]int
+}
+
+func (f *fixture) watchProduceRequests() *produceRequests {
+	seen, dial := &produceRequests{counts: map[int16]int{}}, f.servers.Dial
+	f.servers.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return watchedConn{conn, seen}, nil
+	}
+	return seen
+}
+
+// take returns the counts since its last call.
+func (p *produceRequests) take() map[int16]int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer clear(p.counts)
+	return maps.Clone(p.counts)
+}
+
+func (p *produceRequests) takeLevels() []int16 { return slices.Sorted(maps.Keys(p.take())) }
+
+type watchedConn struct {
+	net.Conn
+	seen *produceRequests
+}
+
+// Write relies on the client writing a small request in one piece.
+func (c watchedConn) Write(b []byte) (int, error) {
+	const keyAt, versionAt, clientIDAt = 4, 6, 12
+	number := func(at int) int { return int(binary.BigEndian.Uint16(b[at:])) }
+	if len(b) > clientIDAt+2 && int(binary.BigEndian.Uint32(b)) == len(b)-4 && number(keyAt) == int(kmsg.Produce) {
+		req := kmsg.ProduceRequest{Version: int16(number(versionAt))}
+		if req.ReadFrom(b[clientIDAt+2+number(clientIDAt)+1:]) == nil { // the header ends in the number of its tags
+			c.seen.mu.Lock()
+			c.seen.counts[req.Acks]++
+			c.seen.mu.Unlock()
+		}
+	}
+	return c.Conn.Write(b)
+}
+
+// Each command sends the level of acks that it was given. A transaction and an ordinary program keep acks=all.
+func TestPerfSendsItsAcks(t *testing.T) {
+	onEachServer(t, func(t *testing.T, isKafka bool) {
+		f := newServers(t, isKafka, nil)
+		requests := f.watchProduceRequests()
+		const (
+			produce = "perf produce --servers $BROKER --topic test --num-records 50 --batch-size 1000 "
+			e2e     = "perf e2e --servers $BROKER --topic other --num-records 5 "
+			run     = "perf run --servers $BROKER --rate 50 --duration 1s --rounds 1 "
+		)
+		for _, c := range []struct {
+			line string
+			want int16
+		}{
+			{produce, -1}, {produce + "--acks 1", 1}, {produce + "--producer-props acks=0", 0}, {produce + "--acks 1 --transactional-id t", -1},
+			{e2e, -1}, {e2e + "--producer-acks 1", 1},
+			{run, -1}, {run + "--acks 1", 1}, {run + "--acks 0 --partitions 3", 0}, {run + "--acks 0 --send wait", 0}, {run + "--transaction 5", -1},
+		} {
+			f.expect(c.line, 0)
+			kit.Eq(t, c.line, requests.takeLevels(), []int16{c.want})
+		}
+		f.expect("perf consume --servers $BROKER --topic test", 0, "200 records read")
+
+		p := kit.Must(f.connect("program", false).NewProducer(t.Context(), stream.ProducerConfig{Acks: stream.AcksWritten}))(t)
+		kit.Must(p.ProduceSync(t.Context(), &stream.Record{Topic: "test"}))(t)
+		kit.Eq(t, "a program's AcksWritten", requests.takeLevels(), []int16{-1})
+	})
+}
+
+func TestPerfReadsFlagsAsKafkaDoes(t *testing.T) {
+	onEachServer(t, func(t *testing.T, isKafka bool) {
+		f := newServers(t, isKafka, nil)
+		requests := f.watchProduceRequests()
+		const produce = "perf produce --num-records 20 --topic "
+		f.expect(produce+"single --servers $BROKER --producer-props batch.size=0 linger.ms=100", 0)
+		kit.Eq(t, "requests without batching", requests.take(), map[int16]int{-1: 20})
+
+		f.expect(produce+`test --producer-props "bootstrap.servers= PLAINTEXT://$BROKER , $BROKER,"`, 0, "20 records sent")
+		f.expect(`perf consume --topic test --bootstrap-server "PLAINTEXT://$BROKER, $BROKER"`, 0, "20 records read")
+		f.expect(`perf run --rate 50 --duration 1s --rounds 1 --bootstrap-server "PLAINTEXT://$BROKER, $BROKER"`, 0, "keeps up")
+		f.expect(produce+"test --bootstrap-server SASL_SSL://user:secret@$BROKER", 2, "without a user or password")
+
+		f.expect(produce+"txn --servers $BROKER --transaction-duration-ms 1000", 0)
+		tp := stream.TopicPartition{Topic: "txn"}
+		kit.Eq(t, "records and a marker", kit.Must(f.connect("test", false).Admin().EndOffsets(t.Context(), tp))(t)[tp].Offset, 21)
+	})
+}
+
+func TestPerfNotesRepeatedPayloads(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	kit.Check(t, os.WriteFile(filepath.Join(f.tmp, "one"), []byte(strings.Repeat("order ", 50)), 0o600))
+	const produce = "perf produce $DIR --num-records 500 --linger-ms 1000 --payload-file $TMP/one --topic test"
+	kit.Eq(t, "a note without compression", strings.Contains(f.expect(produce, 0), "repeat"), false)
+	f.expect(produce+" --compression-type lz4", 0, "repeat within a batch")
+}
+
+// No error or note repeats a long piece of a file, or of the command line.
+func TestPerfRefusesBriefly(t *testing.T) {
+	f := newFixture(t, closed, nil)
+	long := strings.Repeat("1 2", 100_000)
+	const run, produce = "perf run $DIR --dry-run ", "perf produce $DIR --topic test --num-records 1 "
+	for _, c := range []struct {
+		line, file string
+		status     int
+	}{
+		{run + "--workload $TMP/file", "? " + long + "\n: 1\n? " + long + "\n: 2", 0},
+		{run + "--workload $TMP/file", "? messageSize" + long + "\n: 1", 2},
+		{run + "--workload $TMP/file", "name: " + long, 2},
+		{run + "--workload $TMP/file", "payloadFile: " + long, 2},
+		{run + "--workload $TMP/file", "name: *" + strings.Repeat("a", 300_000), 2},
+		{run + "--compare $TMP/file", `{"format":1,"complete":true,"settings":{"send":"` + long + `"},"rows":[{"figures":[1]}]}`, 2},
+		{run + "--compare $TMP/file", `{"format":` + strings.Repeat("1", 300_000) + "}", 2},
+		{run + `--sweep "partitions=1,` + long + `"`, "", 2},
+		{run + "--payload-file $TMP/file", strings.Repeat("a\n", 1_000_001), 2},
+		{produce + "--payload-file $TMP/file --payload-delimiter ,", strings.Repeat("a,", 1_000_001), 2},
+		{produce + "--command-config $TMP/file", strings.Repeat("a", 300_000), 0},
+		{produce + "--command-config $TMP/file", "ssl." + strings.Repeat("a", 300_000), 2},
+		{produce + "--command-config $TMP/file", "batch.size=" + long, 2},
+		{produce + "--command-config $TMP/file", "enable.idempotence=" + long, 2},
+		{produce + `--num-records "` + long + `"`, "", 2},
+	} {
+		kit.Check(t, os.WriteFile(filepath.Join(f.tmp, "file"), []byte(c.file), 0o600))
+		stdout, stderr, status := f.run(c.line, "")
+		if output := stdout + stderr; len(output) > 1000 || status != c.status {
+			t.Errorf("%.70s with %.30q: status %d and %d bytes: %.200s", c.line, c.file, status, len(output), output)
+		}
+	}
 }

@@ -31,6 +31,12 @@ func OwnWrites() (bytes int64, known bool) {
 	return bytes, err == nil
 }
 
+// OwnReads returns the bytes that this process has read from a disk, and not from the page cache, or 0 if the host does not count them.
+func OwnReads() int64 {
+	bytes, _ := strconv.ParseInt(procField("/proc/self/io", "read_bytes"), 10, 64)
+	return bytes
+}
+
 func statusBytes(pid int, name string) int64 {
 	field := procField(fmt.Sprintf("/proc/%d/status", pid), name)
 	kib, _ := strconv.ParseInt(strings.TrimSuffix(field, " kB"), 10, 64)

@@ -137,8 +137,11 @@ func (p *Plan) checkBaseline() error {
 	settings := p.settings()
 	for _, s := range workload.Settings {
 		before, isKnown := p.Baseline.Settings[s.Flag]
-		if isKnown && before != settings[s.Flag] && !slices.Contains([]string{"name", "duration", "warmup"}, s.Flag) {
-			differences = append(differences, fmt.Sprintf("--%s %q, and this run %q", s.Flag, before, settings[s.Flag]))
+		if !isKnown { // the release that saved it lacked the setting
+			before = s.Get(workload.Default())
+		}
+		if before != settings[s.Flag] && !slices.Contains([]string{"name", "duration", "warmup"}, s.Flag) {
+			differences = append(differences, fmt.Sprintf("--%s %.100q, and this run %.100q", s.Flag, before, settings[s.Flag]))
 		}
 	}
 	switch {
@@ -167,11 +170,11 @@ func (rep *Report) compare(baseline *Report) {
 	}
 	before, now := baseline.Machine, rep.Machine
 	if before.CPU != now.CPU || before.GOMAXPROCS != now.GOMAXPROCS {
-		rep.Warnings = append(rep.Warnings, fmt.Sprintf("The saved result is from another machine: %d CPUs (%s).", before.GOMAXPROCS, before.CPU))
+		rep.Warnings = append(rep.Warnings, fmt.Sprintf("The saved result is from another machine: %d CPUs (%.100s).", before.GOMAXPROCS, before.CPU))
 	}
 	for i, t := range rep.Targets {
 		if was := baseline.Targets[i]; was.describe() != t.describe() {
-			rep.Warnings = append(rep.Warnings, fmt.Sprintf("In place of %s, the saved result has %s.", t.Name, was.describe()))
+			rep.Warnings = append(rep.Warnings, fmt.Sprintf("In place of %s, the saved result has %.300s.", t.Name, was.describe()))
 		}
 	}
 }

@@ -29,7 +29,8 @@ const (
 	partitionBytes = 96 << 10 // its indexes, and the least that its segment reserves
 	reserveBytes   = 64 << 20 // ahead in each partition, but no more than that holds
 	recordBytes    = 80       // in a batch of its own; a transaction's marker has as many
-	jobBytes       = 128
+	jobBytes       = 128      // for each attempt
+	idBytes        = 192      // in the record, and in the queue's index
 )
 
 // diskBound returns the bytes that a round may store. asked is 0 for the default.
@@ -81,7 +82,10 @@ func (pt point) storedSize() float64 {
 		size += recordBytes * min(float64(w.Partitions)/float64(w.Transaction), 1)
 	}
 	if w.IsQueue() {
-		size += jobBytes * float64(w.Groups)
+		size += jobBytes * float64(w.Groups) * (1 + w.FailShare)
+	}
+	if w.HasJobIDs {
+		size += idBytes * float64(w.Groups)
 	}
 	return size
 }

@@ -24,6 +24,7 @@ func (rep *Report) conclude() {
 		}
 		rep.Findings = append(rep.Findings, finding)
 	}
+	rep.Findings = append(rep.Findings, rep.remarks(describeHotKey)...)
 	rep.compareTargets()
 
 	w := rep.Rows[0].point.workload
@@ -44,7 +45,7 @@ func (rep *Report) findingOf(rows []*Row) string {
 		return describeRates(rows)
 	case w.Rate == 0 || w.Backlog > 0:
 		return rep.describeFigures(rows)
-	case !slices.ContainsFunc(rows, func(r *Row) bool { return r.Lasts }): // each row then shows its limit
+	case !slices.ContainsFunc(rows, func(r *Row) bool { return r.Lasts || isAboveKeyLimit(r) }): // each row then shows its limit
 		return rep.describeEnough(rows) + " " + rep.describeFigures(rows)
 	}
 	return rep.describeEnough(rows)
@@ -191,9 +192,9 @@ func describeRow(r *Row) string {
 		return fmt.Sprintf("It carries at most %s, or %s.", chart.Rate(r.Figure), formatByteRate(r.BytesPerSecond))
 	case r.Ack == nil:
 		return "No record was due within the measurement. Raise --duration."
-	case !r.Lasts && w.Rate*w.JobTime.Seconds() > w.AllWorkers():
+	case !r.Lasts && w.BusyWorkers(w.Rate) > w.AllWorkers():
 		return fmt.Sprintf("It does not carry %s: that keeps %.0f workers busy, and there are %.0f.",
-			chart.Rate(w.Rate), math.Ceil(w.Rate*w.JobTime.Seconds()), w.AllWorkers())
+			chart.Rate(w.Rate), math.Ceil(w.BusyWorkers(w.Rate)), w.AllWorkers())
 	case !r.Lasts:
 		return fmt.Sprintf("It does not carry %s: it finishes %s, and the backlog grows%s. With --rate 0 it runs as fast as it can.",
 			chart.Rate(w.Rate), chart.Rate(r.Figure), inSomeRounds(r))
@@ -202,6 +203,33 @@ func describeRow(r *Row) string {
 			chart.Rate(w.Rate), w.Goal.Percentile(), reached, w.Goal.Limit)
 	}
 	return fmt.Sprintf("It carries %s.", describeLoad(r))
+}
+
+// isAboveKeyLimit reports whether a row finishes more than it could keep up, since only the jobs of its hottest key fall behind.
+func isAboveKeyLimit(r *Row) bool { return r.Figure > r.point.workload.KeyLimit() }
+
+// describeHotKey says if the jobs of one key keep a row from a higher rate, or from its goal.
+func describeHotKey(r *Row) []string {
+	w := r.point.workload
+	if !w.LimitsKeys() || (w.Rate > 0 && w.Backlog == 0 && r.IsMet) {
+		return nil
+	}
+	load, limit := cmp.Or(w.Rate, r.Figure), w.KeyLimit()
+	if w.Backlog > 0 {
+		load = max(w.Rate, r.Figure)
+	}
+	// Jobs begin to wait for their key well before it is busy all the time.
+	isBusierThanWorkers := load > limit/2 && w.BusyWorkers(limit) < w.AllWorkers()
+	waitsBesideIdleWorkers := r.typical().Signs.IsHotKeyLate && w.BusyWorkers(load) < saturated*w.AllWorkers()
+	if load <= limit && !isBusierThanWorkers && !waitsBesideIdleWorkers {
+		return nil
+	}
+	finding := fmt.Sprintf("A hot key is the limit: it has %.3g %% of the jobs, and with --per-key %d they wait for each other",
+		100*w.HottestShare(), w.PerKey)
+	if !math.IsInf(limit, 1) {
+		finding += fmt.Sprintf(". Above %s in all they pile up, with any number of workers", chart.Rate(limit))
+	}
+	return []string{finding + "."}
 }
 
 // inSomeRounds says in how many rounds the backlog grew, unless it did so in all.

@@ -30,6 +30,8 @@ type lab struct {
 	polled func(n int64)
 	// admin may replace the engine's.
 	admin stream.Admin
+	// maxAttempts is that of the queues.
+	maxAttempts int
 
 	sent, read atomic.Int64
 }
@@ -102,6 +104,11 @@ func (c labClient) NewConsumer(ctx context.Context, config stream.ConsumerConfig
 	return labConsumer{consumer, c.lab}, err
 }
 
+func (c labClient) NewQueue(ctx context.Context, config stream.QueueConfig) (stream.Queue, error) {
+	config.MaxAttempts = c.lab.maxAttempts
+	return c.Client.NewQueue(ctx, config)
+}
+
 type labProducer struct {
 	stream.Producer
 	lab *lab
@@ -139,8 +146,11 @@ func (p *labProducer) Produce(ctx context.Context, r *stream.Record, done func(s
 }
 
 func (p *labProducer) ProduceSync(ctx context.Context, r *stream.Record) (stream.Receipt, error) {
-	_, err := p.Producer.ProduceAll(ctx, p.replace(r), nil)
-	return stream.Receipt{}, err
+	results, err := p.Producer.ProduceAll(ctx, p.replace(r), nil)
+	if len(results) == 0 {
+		return stream.Receipt{}, err
+	}
+	return results[0].Receipt, err
 }
 
 type labConsumer struct {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/tool/chart"
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
+	"github.com/runnelmq/runnel/internal/tool/perf/workload"
 	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
@@ -24,8 +25,8 @@ func (rep *Report) WritePage(w io.Writer) error {
 	}
 	var charts []template.HTML
 	for _, panels := range [][]chart.Panel{
-		{rep.curvePanel()}, {rep.searchPanel()}, {rep.percentilePanel("acknowledgement"), rep.percentilePanel("delivery")},
-		{rep.ratePanel()}, {rep.backlogPanel()},
+		{rep.latencyPanel(untilAck), rep.latencyPanel(untilDelivery)}, {rep.curvePanel()}, {rep.searchPanel()},
+		{rep.percentilePanel(untilAck), rep.percentilePanel(untilDelivery)}, {rep.ratePanel()}, {rep.backlogPanel()},
 	} {
 		for i := range panels {
 			panels[i].Lines = slices.DeleteFunc(panels[i].Lines, func(l chart.Line) bool { return len(l.Points) == 0 })
@@ -37,9 +38,14 @@ func (rep *Report) WritePage(w io.Writer) error {
 	}
 	return page.Execute(w, struct {
 		*Report
-		Title  string
-		Charts []template.HTML
-	}{rep, cmp.Or(rep.Settings["name"], "runnel perf run"), charts})
+		Title        string
+		Setup, Notes []Fact
+		Charts       []template.HTML
+	}{
+		Report: rep, Title: cmp.Or(rep.Settings["name"], "runnel perf run"), Charts: charts,
+		Setup: append([]Fact{{"workload", rep.plan.inWords()}, {"machine", machineInWords(rep.Machine)}}, rep.targetFacts()...),
+		Notes: []Fact{{"flags", rep.plan.Describe()}, rep.checkedFact()},
+	})
 }
 
 // maxLines is how many rows a chart shows, which is as many as there are colours.
@@ -76,7 +82,7 @@ func (rep *Report) lineOf(row *Row, n int) chart.Line {
 	return newLine(row.site.Name+", "+row.Value, n)
 }
 
-// curvePanel has the values of the sweep at equal distances.
+// curvePanel has the main figure for each value of the sweep, and the rate that was offered.
 func (rep *Report) curvePanel() chart.Panel {
 	p := chart.Panel{
 		Title: fmt.Sprintf("The %s, by %s", rep.figureName(), rep.Sweep), Subtitle: "records a second; the median of the rounds",
@@ -86,13 +92,72 @@ func (rep *Report) curvePanel() chart.Panel {
 		return p
 	}
 	for i, t := range rep.Targets {
-		line := newLine(t.Name, i)
+		line := rep.overSweep(newLine(t.Name, i), i, func(row *Row) (float64, bool) { return row.Figure, true })
 		line.Style = chart.Bold
-		for n, row := range rep.rowsOf(i) {
-			line.Points = append(line.Points, chart.Point{X: float64(uint64(1) << n), Y: row.Figure, Label: row.Value})
-		}
 		p.Lines = append(p.Lines, line)
 	}
+	p.Lines = append(p.Lines, rep.overSweep(dashedLine("offered"), 0, func(row *Row) (float64, bool) {
+		w := row.point.workload
+		return w.Rate, w.Rate > 0 && w.Backlog == 0
+	}))
+	return p
+}
+
+func dashedLine(name string) chart.Line {
+	return chart.Line{Name: name, Colour: chart.Ink, Style: chart.Dashed}
+}
+
+// overSweep gives a line a point for each row of a target that has one. The values of the sweep are at equal distances.
+func (rep *Report) overSweep(line chart.Line, target int, y func(*Row) (_ float64, ok bool)) chart.Line {
+	for n, row := range rep.rowsOf(target) {
+		if value, ok := y(row); ok {
+			line.Points = append(line.Points, chart.Point{X: float64(uint64(1) << n), Y: value, Label: row.Value})
+		}
+	}
+	return line
+}
+
+// A latency is one of the two times that a record has.
+type latency struct {
+	until string
+	of    func(*round.Histograms) *stats.Histogram
+}
+
+var (
+	untilAck      = latency{"acknowledgement", (*round.Histograms).Ack}
+	untilDelivery = latency{"delivery", (*round.Histograms).Delivery}
+)
+
+// latencyPanel has the percentile of the goal, or the p99, for each value of the sweep. A single target also gets its median.
+func (rep *Report) latencyPanel(l latency) chart.Panel {
+	const median, usual = 500, 990
+	tail := workload.Goal{PerMille: cmp.Or(rep.Rows[0].point.workload.Goal.PerMille, usual)}
+	p := chart.Panel{
+		Title: fmt.Sprintf("The %s, by %s", l.until, rep.Sweep), Subtitle: "the " + tail.Percentile() + " of all rounds; logarithmic",
+		XTitle: rep.Sweep, FormatY: chart.Nanoseconds,
+	}
+	if rep.Sweep == "" || !slices.ContainsFunc(rep.Rows, func(row *Row) bool { return l.of(&row.histograms).Count() > 0 }) {
+		return p
+	}
+	add := func(line chart.Line, target int, perMille int64) {
+		p.Lines = append(p.Lines, rep.overSweep(line, target, func(row *Row) (float64, bool) {
+			times := l.of(&row.histograms)
+			return max(float64(times.Quantile(perMille)), 1), times.Count() > 0
+		}))
+	}
+	if len(rep.Targets) == 1 && tail.PerMille != median {
+		p.Subtitle = "of all rounds; logarithmic"
+		add(newLine(tail.Percentile(), 0), 0, tail.PerMille)
+		add(newLine("p50", 1), 0, median)
+	} else {
+		for i, t := range rep.Targets {
+			add(newLine(t.Name, i), i, tail.PerMille)
+		}
+	}
+	p.Lines = append(p.Lines, rep.overSweep(dashedLine("goal"), 0, func(row *Row) (float64, bool) {
+		goal := row.point.workload.Goal
+		return float64(goal.Limit), goal.PerMille == tail.PerMille
+	}))
 	return p
 }
 
@@ -103,7 +168,7 @@ func (rep *Report) searchPanel() chart.Panel {
 		Title: "The " + goal.Percentile() + ", by rate", Subtitle: "each rate that was tried; logarithmic", XTitle: "records a second",
 		FormatY: chart.Nanoseconds,
 	}
-	limit := chart.Line{Name: "goal", Colour: chart.Ink, Style: chart.Dashed}
+	limit := dashedLine("goal")
 	byX := func(a, b chart.Point) int { return cmp.Compare(a.X, b.X) }
 	for i, row := range rep.shownRows() {
 		line := rep.lineOf(row, i)
@@ -121,18 +186,23 @@ func (rep *Report) searchPanel() chart.Panel {
 	return p
 }
 
-func (rep *Report) percentilePanel(until string) chart.Panel {
+func (rep *Report) percentilePanel(l latency) chart.Panel {
 	p := chart.Panel{
-		Title: "Time until the " + until, Subtitle: "from when a record was due; logarithmic", XTitle: "percentile", FormatY: chart.Nanoseconds,
+		Title: "Time until the " + l.until, Subtitle: "from when a record was due; logarithmic", XTitle: "percentile", FormatY: chart.Nanoseconds,
 	}
 	for i, row := range rep.shownRows() {
-		times := row.histograms.Ack()
-		if until == "delivery" {
-			times = row.histograms.Delivery()
-		}
 		line := rep.lineOf(row, i)
-		line.Points = percentilesOf(times)
+		line.Points = percentilesOf(l.of(&row.histograms))
 		p.Lines = append(p.Lines, line)
+	}
+	goal := rep.Rows[0].point.workload.Goal
+	if i := slices.IndexFunc(p.Lines, func(l chart.Line) bool { return len(l.Points) > 0 }); i >= 0 && goal.IsSet() && rep.Sweep != "goal" {
+		limit, points := dashedLine(goal.Percentile()+" goal"), p.Lines[i].Points
+		for _, end := range []chart.Point{points[0], points[len(points)-1]} {
+			end.Y = float64(goal.Limit)
+			limit.Points = append(limit.Points, end)
+		}
+		p.Lines = append(p.Lines, limit)
 	}
 	return p
 }

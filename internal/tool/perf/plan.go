@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -77,6 +78,8 @@ const (
 	// maxPoints keeps the charts readable, and is far more than a curve needs.
 	maxPoints = 64
 	maxRounds = 1000
+	// maxHeldBytes limits the values of all points together. Those of one never exceed it.
+	maxHeldBytes = 1 << 30
 )
 
 // NewPlan checks the options and reads the payloads.
@@ -121,6 +124,7 @@ func (p *Plan) makePoints() (err error) {
 		}
 	}
 	changesValues := slices.Contains([]string{"record-size", "payload-file", "randomized", "random-share", "random-values"}, p.sweep.Flag)
+	var heldBytes float64
 	for i := range p.points {
 		pt := &p.points[i]
 		if err := pt.workload.Check(); err != nil {
@@ -128,12 +132,21 @@ func (p *Plan) makePoints() (err error) {
 		}
 		if i > 0 && !changesValues {
 			pt.values = p.points[0].values
-		} else if pt.values, err = pt.workload.Values(); err != nil {
+			continue
+		}
+		if pt.values, err = pt.workload.Values(); err != nil {
 			return err
+		}
+		heldBytes += round.MeanValue(pt.values) * float64(len(pt.values))
+		if heldBytes > maxHeldBytes {
+			return fmt.Errorf("--sweep: the values of all rows take more than %s of memory; sweep fewer at a time", chart.Bytes(maxHeldBytes))
 		}
 	}
 	return nil
 }
+
+// partOfANumber matches the second half of 10,000 or 1,024.
+var partOfANumber = regexp.MustCompile(`^0\d\d$`)
 
 func (p *Plan) parseSweep() (points []point, err error) {
 	name, list, _ := strings.Cut(p.Sweep, "=")
@@ -145,7 +158,14 @@ func (p *Plan) parseSweep() (points []point, err error) {
 		return nil, fmt.Errorf("want 2 to %d values, as in partitions=1,4,16", maxPoints)
 	}
 	for _, text := range texts {
-		w, err := p.Workload.With(p.sweep, strings.TrimSpace(text))
+		if partOfANumber.MatchString(text) {
+			return nil, fmt.Errorf("%s looks like the end of a number, but a comma separates the values", text)
+		}
+		text = strings.TrimSpace(text)
+		if name == p.sweep.Key {
+			text = p.sweep.WithUnit(text)
+		}
+		w, err := p.Workload.With(p.sweep, text)
 		if err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", p.sweep.Flag, text, err)
 		}

@@ -43,7 +43,8 @@ type Row struct {
 	RecordBytes float64 `json:"record_bytes"`
 
 	// Figures has the main figure of each round, in records a second. That is the rate which a search has found, or 0; else the rate at which
-	// the readers worked off a backlog, or 0; else the round's rate. Figure is their median.
+	// the readers worked off a backlog, or 0; else the round's rate, which without a given rate is at most what the hottest key allows.
+	// Figure is their median.
 	Figures        []float64 `json:"figures"`
 	Figure         float64   `json:"records_per_second"`
 	BytesPerSecond float64   `json:"bytes_per_second"`
@@ -56,6 +57,11 @@ type Row struct {
 	// Cores is the CPU time of this process for each second, or 0 where that is not known. CPUPerRecord is in nanoseconds.
 	Cores        float64 `json:"cpu_cores"`
 	CPUPerRecord float64 `json:"cpu_ns_per_record"`
+	// SentPerSecond is BytesPerSecond in batches, after compression. It is 0 behind a backlog, where the figure is that of the readers.
+	SentPerSecond float64 `json:"sent_bytes_per_second,omitzero"`
+	// WrittenPerSecond is the bytes that went to the disk, and Memory the peak of all rounds; see round.Result.
+	WrittenPerSecond float64 `json:"written_bytes_per_second,omitzero"`
+	Memory           int64   `json:"memory_bytes,omitzero"`
 
 	Rounds  []round.Result `json:"rounds"`
 	Trials  []Trial        `json:"trials,omitzero"`
@@ -64,6 +70,7 @@ type Row struct {
 	point      point
 	site       *site
 	histograms round.Histograms
+	traffic    round.Traffic
 }
 
 // report returns nil if no row has a round.
@@ -105,17 +112,22 @@ func (p *Plan) settings() map[string]string {
 func (row *Row) sumUp() {
 	w := row.point.workload
 	row.Lasts = true
-	var records, seconds, cpu float64
+	var records, seconds, cpu, written float64
 	for _, r := range row.Rounds {
 		row.histograms.Merge(r.Histograms)
 		row.Lasts = row.Lasts && r.Lasts
 		records += r.Rate * r.Seconds
 		seconds += r.Seconds
 		cpu += r.CPUSeconds
+		written += float64(r.Written)
+		row.Memory = max(row.Memory, r.Memory)
+		row.traffic.Add(r.Traffic)
 		switch {
 		case w.IsSearch(): // the search has noted its figure
 		case w.Backlog > 0:
 			row.Figures = append(row.Figures, cmp.Or(r.CatchUp, &round.CatchUp{}).Rate)
+		case w.Rate == 0: // a short round runs above that limit, while the jobs of the hottest key pile up
+			row.Figures = append(row.Figures, min(r.Rate, w.KeyLimit()))
 		default:
 			row.Figures = append(row.Figures, r.Rate)
 		}
@@ -123,6 +135,10 @@ func (row *Row) sumUp() {
 	row.Figure = stats.Median(row.Figures)
 	row.RecordBytes = round.MeanSize(w, row.point.values)
 	row.BytesPerSecond = row.Figure * row.RecordBytes
+	if w.Backlog == 0 {
+		row.SentPerSecond = row.Figure * float64(row.traffic.CompressedBytes) / float64(max(row.traffic.Records, 1))
+	}
+	row.WrittenPerSecond = written / seconds
 	row.Ack = row.histograms.Ack().Latency()
 	row.Delivery = row.histograms.Delivery().Latency()
 	row.IsMet = judge(w, row.Lasts, &row.histograms).IsMet

@@ -31,6 +31,7 @@ func TestWorkloadsKeepTheirRate(t *testing.T) {
 		"topics=3 partitions=5 producers=2 groups=2 members=3 keys=skewed", "partitions=2 members=4 keys=random",
 		"transaction=10 producers=3 partitions=4 keys=even", "transaction=3 send=wait",
 		"workers=8 job-time=10ms members=2 groups=2", "workers=2 transaction=5",
+		"workers=8 keys=random per-key=1 job-ids=true", "workers=8 job-ids=true send=wait producers=4", "workers=2 job-ids=true send=wait acks=0",
 	} {
 		t.Run(words, func(t *testing.T) {
 			withLab(t, func(l *lab) {
@@ -228,6 +229,58 @@ func TestProducersFollowTheReaders(t *testing.T) {
 			kit.Eq(l, "the readers are behind", r.Signs.AreReadersBehind, true)
 		})
 	}
+}
+
+// The hottest of the skewed keys has 15 % of the jobs, and runs 20 a second. So it allows 132 in all, however many workers there are.
+func TestHotKey(t *testing.T) {
+	const hot = "A hot key is the limit: it has 15.1 % of the jobs"
+	for _, c := range []struct {
+		words        string
+		isMet, isHot bool
+	}{
+		{words: "rate=200 per-key=0", isMet: true}, {words: "rate=200", isHot: true}, {words: "rate=135", isHot: true},
+		{words: "rate=200 per-key=4", isMet: true}, {words: "rate=200 keys=even", isMet: true}, {words: "rate=50", isMet: true},
+		{words: "rate=60 goal=p99=20ms", isHot: true}, {words: "rate=50 workers=2"}, {words: "rate=100 fail-share=0.05", isHot: true},
+	} {
+		withLab(t, func(l *lab) {
+			rep := l.run(l.options("job-time=50ms workers=16 keys=skewed per-key=1 goal=p99=500ms duration=10s " + c.words))
+			kit.Eq(l, c.words+": the goal is met", rep.Rows[0].IsMet, c.isMet)
+			kit.Eq(l, c.words+": the key is named", strings.Contains(strings.Join(rep.Findings, ""), hot), c.isHot)
+			if c.words == "rate=200" {
+				between(l, "the longest wait", rep.Rows[0].Delivery.Max, time.Second, time.Minute)
+			}
+		})
+	}
+	withLab(t, func(l *lab) {
+		rep := l.run(l.options("job-time=50ms workers=16 keys=skewed per-key=1"))
+		kit.Contains(l, strings.Join(rep.Findings, "\n"), "It carries at most 132 /s", hot)
+		rep = l.run(l.options("job-time=50ms workers=16 keys=even key-count=4 per-key=1"))
+		between(l, "the rate of four keys", rep.Rows[0].Figure, 75, 80)
+		kit.Contains(l, strings.Join(rep.Findings, "\n"), "it has 25 % of the jobs")
+	})
+}
+
+func TestJobsHaveIDsAndFail(t *testing.T) {
+	withLab(t, func(l *lab) {
+		ids := map[string]bool{}
+		l.send = func(_ int64, r *stream.Record) []stream.Record {
+			ids[string(r.Headers[0].Value)] = r.Headers[0].Key == stream.HeaderJobID
+			return []stream.Record{*r}
+		}
+		row := l.run(l.options("rate=100 workers=2 job-ids=true fail-share=0.5 warmup=0s duration=2s")).Rows[0]
+		kit.Eq(l, "different ids", len(ids), 200)
+		kit.Eq(l, "timed deliveries", row.histograms.Delivery().Count(), 200)
+	})
+	withLab(t, func(l *lab) { // a job that fails takes a worker twice
+		between(l, "rate", l.run(l.options("workers=3 job-time=10ms fail-share=0.5")).Rows[0].Figure, 190, 210)
+		kit.Contains(l, l.run(l.options("rate=250 workers=3 job-time=10ms fail-share=0.5")).Findings[0], "keeps 4 workers busy")
+		kit.Contains(l, l.run(l.options("rate=150 workers=3 job-time=10ms fail-share=0.5")).Findings[0], "It carries 150 /s")
+	})
+	withLab(t, func(l *lab) {
+		l.maxAttempts = 1
+		_, err := l.try(l.Context(), l.options("rate=10 workers=1 fail-share=1 warmup=0s duration=1s"))
+		kit.Says(l, err, round.ErrFault, "has not retried 10 of its failed jobs")
+	})
 }
 
 func TestBacklog(t *testing.T) {

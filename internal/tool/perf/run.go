@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -94,6 +95,12 @@ func (r *runner) trial(ctx context.Context, row *Row, rate float64, what string)
 		Progress: func(phase string, records int64) { r.Progress(what+", "+phase, records) },
 	}
 	config.Workload.Rate = rate
+	if config.IsEmbedded {
+		config.Dir = s.Name
+	}
+	if config.IsEmbedded && r.IsRealTime {
+		debug.FreeOSMemory() // that of earlier rounds would count as this one's
+	}
 	needs := Needs{IsKafka: s.info.Kind == Kafka, HasQueues: config.Workload.IsQueue()}
 	err = s.withClient(ctx, needs, func(client stream.Client) (err error) {
 		result, err = round.Run(ctx, client, config)

@@ -132,8 +132,10 @@ func TestCompareWithASavedResult(t *testing.T) {
 		}
 
 		saved := run("", 4*ms, nil)
+		delete(saved.Settings, "per-key") // as in the result of an earlier release
 		for want, change := range map[string]func(o *Options){
 			`--partitions "1", and this run "4"`: func(o *Options) { o.Workload.Partitions = 4 },
+			`--per-key "0", and this run "1"`:    func(o *Options) { o.Workload = workloadOf(l, "send=wait workers=1 per-key=1") },
 			"--rounds 2 or more":                 func(o *Options) { o.Rounds = 1 },
 			"has 1 targets":                      func(o *Options) { o.Targets = append(o.Targets, o.Targets[0]) },
 		} {
@@ -197,6 +199,9 @@ func TestPlansThatAreRefused(t *testing.T) {
 		"record-size=1KiB is given twice":   {sweep: "record-size=1024,1KiB"},
 		"workers=0: --job-time needs":       {words: "job-time=1ms", sweep: "workers=0,1"},
 		"measure different things":          {sweep: "backlog=0,1MB"},
+		"--per-key needs a queue":           {words: "per-key=1 keys=even"},
+		"--job-ids needs a queue":           {words: "job-ids=true"},
+		"--fail-share needs a queue":        {words: "fail-share=0.1"},
 		"need readers":                      {words: "groups=0 workers=1"},
 		"behind a backlog":                  {words: "backlog=1MB goal=p99=1s"},
 		"needs --acks all":                  {words: "transaction=5 acks=1"},
@@ -238,37 +243,13 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-func TestWhatARecordSurvives(t *testing.T) {
-	for _, c := range []struct {
-		site site
-		acks stream.Acks
-		want string
-	}{
-		{site{}, stream.AcksSynced, "a power cut, but not the loss of the disk"},
-		{site{}, stream.AcksWritten, "a crash of the process, but no power cut"},
-		{site{}, stream.AcksNone, "nothing for sure"},
-		{site{isInMemory: true}, stream.AcksSynced, "a crash of the process, but no reboot"},
-		{site{replicas: 1}, stream.AcksSynced, "a crash of the broker, but no power cut"},
-		{site{replicas: 1, isFlushed: true}, stream.AcksWritten, "a power cut, but not"},
-		{site{replicas: 3}, stream.AcksSynced, "the loss of a broker, but no power cut"},
-		{site{replicas: 3, isFlushed: true}, stream.AcksSynced, "a power cut, and the loss of a broker"},
-		{site{replicas: 3, isFlushed: true}, stream.AcksWritten, "no change of its partition's leader"},
-	} {
-		if c.site.replicas > 0 {
-			c.site.info.Kind = Kafka
-		}
-		if got := c.site.survives(c.acks); !strings.HasPrefix(got, c.want) {
-			t.Errorf("got %q, want %q", got, c.want)
-		}
-	}
-}
-
 // The page has each chart, loads nothing, and shows what the user wrote as text.
 func TestPage(t *testing.T) {
 	for words, titles := range map[string][]string{
-		"goal=p99=50ms":         {"The highest rate, by partitions", "The p99, by rate", "until the delivery", "Rate over time", "Backlog over time"},
-		"groups=0 rate=0.01":    {"Rate over time"},
-		"backlog=1000 rate=100": {"catching up"},
+		"goal=p99=50ms":          {"The highest rate, by partitions", "The p99, by rate", "until the delivery", "Rate over time", "Backlog over time"},
+		"groups=0 rate=0.01":     {"Rate over time"},
+		"backlog=1000 rate=100":  {"catching up", "behind a backlog of 1000 B"},
+		"rate=100 goal=p90=50ms": {"The acknowledgement, by partitions", "The delivery, by partitions", ">p90<", ">goal<", ">p90 goal<", ">offered<"},
 	} {
 		withLab(t, func(l *lab) {
 			l.cost = 5 * ms
@@ -283,9 +264,24 @@ func TestPage(t *testing.T) {
 	}
 }
 
+func TestPageBeginsWithTheWorkloadInWords(t *testing.T) {
+	withLab(t, func(l *lab) {
+		o := l.options("rate=20 producers=2 keys=skewed per-key=1 job-time=5ms job-ids=true fail-share=0.01 goal=p99=2s duration=1s")
+		o.Sweep = "workers=4,8,16"
+		var page strings.Builder
+		kit.Check(l, l.run(o).WritePage(&page))
+		top, _, _ := strings.Cut(page.String(), `<p class="finding">`)
+		kit.Contains(l, top, "2 producers send records of 100 B to a topic with 1 partition, at 20 a second.",
+			"The hottest of their 10,000 keys has 15.1 % of them.", "They run as jobs in 1 queue, on 4 workers. A job takes 5ms.",
+			"at most 1 job runs at a time", "1 % fail once", "a p99 of at most 2s", "with workers set to 8 and 16.",
+			"The command ran on", "an acknowledged record survives")
+	})
+}
+
 // No saved result makes a comparison panic.
 func FuzzBaseline(f *testing.F) {
-	f.Add(`{"format":1,"complete":true,"targets":[{}],"rows":[{"figures":[1,0],"rounds":[{"ack_ns":{"p99":5}},{}]}]}`)
+	f.Add(`{"format":1,"complete":true,"settings":{"rate":"5","randomized":"true","random-values":"1"},"targets":[{}],` +
+		`"rows":[{"figures":[1,0],"rounds":[{"ack_ns":{"p99":5}},{}]}]}`)
 	f.Add(`{"format":1,"complete":true,"targets":[{}],"rows":[null]}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		baseline, err := DecodeReport(strings.NewReader(text))

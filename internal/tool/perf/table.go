@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/tool/chart"
 	"github.com/runnelmq/runnel/internal/tool/perf/workload"
 	"github.com/runnelmq/runnel/internal/tool/stats"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // This file has the text that the terminal and the page share.
@@ -25,6 +26,7 @@ func (p *Plan) Describe() string {
 	warmupByDefault := workload.Default()
 	warmupByDefault.Duration = p.points[0].workload.Duration
 	warmupByDefault.JobTime = p.points[0].workload.JobTime
+	warmupByDefault.FailShare = p.points[0].workload.FailShare
 	var flags []string
 	for _, s := range workload.Settings {
 		text := settings[s.Flag]
@@ -51,7 +53,10 @@ func (rep *Report) Facts() (facts []Fact) {
 	m := rep.Machine
 	facts = append(facts, Fact{"workload", rep.plan.Describe()},
 		Fact{"machine", fmt.Sprintf("%d of %d CPUs (%s), %s/%s, %s", m.GOMAXPROCS, m.CPUs, cmp.Or(m.CPU, "unknown"), m.OS, m.Arch, m.Go)})
-	var checked int64
+	return slices.Concat(facts, rep.targetFacts(), []Fact{rep.checkedFact()})
+}
+
+func (rep *Report) targetFacts() (facts []Fact) {
 	for i, t := range rep.Targets {
 		facts = append(facts, Fact{"target", t.Name + ": " + t.describe()})
 		for _, row := range rep.rowsOf(i) {
@@ -62,16 +67,23 @@ func (rep *Report) Facts() (facts []Fact) {
 			if facts[len(facts)-1] != survives {
 				facts = append(facts, survives)
 			}
-			for _, r := range row.Rounds {
-				checked += r.Checked
-			}
 		}
 	}
+	return facts
+}
+
+func (rep *Report) checkedFact() Fact {
+	var checked int64
 	faults := "lost, repeated or out of order"
-	if slices.ContainsFunc(rep.Rows, func(r *Row) bool { return r.point.workload.IsQueue() }) {
-		faults = "lost or repeated"
+	for _, row := range rep.Rows {
+		for _, r := range row.Rounds {
+			checked += r.Checked
+		}
+		if row.point.workload.IsQueue() {
+			faults = "lost or repeated"
+		}
 	}
-	return append(facts, Fact{"checked", fmt.Sprintf("%s records in the rounds below, and none was %s", humanize.Comma(checked), faults)})
+	return Fact{"checked", fmt.Sprintf("%s records in the rounds of the table, and none was %s", humanize.Comma(checked), faults)}
 }
 
 // A column of the table has no cell in a row for which it returns "".
@@ -102,15 +114,21 @@ func (rep *Report) columns() []column {
 		}
 		return ""
 	}
+	showsSent := slices.ContainsFunc(rep.Rows, func(r *Row) bool {
+		return r.site.info.Kind != Embedded || r.point.workload.Compression != stream.CompressionNone
+	})
 	return []column{
 		{strings.ToUpper(rep.Sweep), func(r *Row) string { return r.Value }},
 		{"TARGET", func(r *Row) string { return when(len(rep.Targets) > 1, r.site.Name) }},
 		{strings.ToUpper(rep.figureName()), func(r *Row) string { return chart.Rate(r.Figure) }},
 		{"SPREAD", func(r *Row) string { return when(spreadOf(r) > 0, fmt.Sprintf("%.0f %%", 100*(spreadOf(r)-1))) }},
 		{"BYTES", func(r *Row) string { return formatByteRate(r.BytesPerSecond) }},
+		{"SENT", func(r *Row) string { return when(showsSent && r.SentPerSecond > 0, formatByteRate(r.SentPerSecond)) }},
+		{"WRITTEN", func(r *Row) string { return when(r.WrittenPerSecond > 0, formatByteRate(r.WrittenPerSecond)) }},
 		{"ACK P50 / P99 / MAX", func(r *Row) string { return formatLatency(r.Ack) }},
 		{"DELIVERY P50 / P99 / MAX", func(r *Row) string { return formatLatency(r.Delivery) }},
 		{"CPU", func(r *Row) string { return when(r.Cores > 0, fmt.Sprintf("%.2f cores", r.Cores)) }},
+		{"MEMORY", func(r *Row) string { return when(r.Memory > 0, chart.Bytes(float64(r.Memory))) }},
 		{"RESULT", verdictOf},
 	}
 }

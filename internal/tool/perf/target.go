@@ -60,14 +60,15 @@ type site struct {
 	// existing is the directory at or above a directory's name that was there before the run.
 	existing   string
 	isInMemory bool
-	// These two are of a new topic on Kafka.
-	replicas  int
-	isFlushed bool
+	// settings are what a server has confirmed: on Kafka those of a new topic, and otherwise its own. They are nil if it keeps them secret.
+	settings map[string]string
+	replicas int // in sync, of a new topic on Kafka
 }
 
 // kafkaAdmin is what the admin of a cluster's client has beyond stream.Admin.
 type kafkaAdmin interface {
 	IsKafka(context.Context) (bool, error)
+	BrokerSettings(context.Context) (map[string]string, error)
 	InSyncReplicas(ctx context.Context, topic string) (int, error)
 	TopicSettings(ctx context.Context, topic string) (inEffect, own map[string]string, _ error)
 }
@@ -87,6 +88,8 @@ func (s *site) prepare(ctx context.Context, prefix string) (others []string, err
 			if isKafka {
 				s.info.Kind = Kafka
 				s.info.KafkaFlags = s.KafkaFlags
+			} else {
+				s.settings, _ = admin.BrokerSettings(ctx) // without them, the report promises less
 			}
 		}
 		topics, _ := client.Admin().Topics(ctx) // the run needs no right to list them
@@ -146,9 +149,8 @@ func (s *site) probeKafka(ctx context.Context, client stream.Client, topic strin
 	if s.replicas, err = admin.InSyncReplicas(ctx, topic); err != nil {
 		return err
 	}
-	settings, _, err := admin.TopicSettings(ctx, topic)
-	s.isFlushed = settings["flush.messages"] == "1"
-	return err
+	s.settings, _, _ = admin.TopicSettings(ctx, topic) // the run needs no right to read them, and then promises less
+	return nil
 }
 
 // withClient calls fn with a new client. In a directory, that is an engine in a new directory below it, which is removed afterwards.
@@ -169,37 +171,4 @@ func (s *site) withClient(ctx context.Context, n Needs, fn func(stream.Client) e
 		err = cmp.Or(fn(engine), engine.Close())
 	}
 	return errors.Join(err, os.RemoveAll(dir))
-}
-
-// survivesPowerCut begins what survives returns for a record that is synced.
-const survivesPowerCut = "a power cut"
-
-// survives says what an acknowledged record survives.
-func (s *site) survives(acks stream.Acks) string {
-	switch {
-	case acks == stream.AcksNone:
-		return "nothing for sure, since no write is waited for"
-	case s.info.Kind == Kafka:
-		return s.survivesOnKafka(acks)
-	case s.isInMemory:
-		return "a crash of the process, but no reboot: tmpfs is memory"
-	case acks == stream.AcksWritten:
-		return "a crash of the process, but no power cut: it is written, and not synced"
-	}
-	return survivesPowerCut + ", but not the loss of the disk: it is synced, on one machine"
-}
-
-func (s *site) survivesOnKafka(acks stream.Acks) string {
-	isReplicated := s.replicas > 1 && acks == stream.AcksSynced
-	switch {
-	case isReplicated && s.isFlushed:
-		return fmt.Sprintf("%s, and the loss of a broker: it is synced, on %d replicas", survivesPowerCut, s.replicas)
-	case isReplicated:
-		return fmt.Sprintf("the loss of a broker, but no power cut of all: it is written on %d replicas, and not synced", s.replicas)
-	case s.replicas > 1:
-		return "no change of its partition's leader, since the other replicas are not waited for"
-	case s.isFlushed:
-		return survivesPowerCut + ", but not the loss of the disk: it is synced, on one broker"
-	}
-	return "a crash of the broker, but no power cut: it is written on one broker, and not synced"
 }

@@ -1,33 +1,42 @@
 package perf
 
 import (
+	"fmt"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/tool/chart"
 	"github.com/runnelmq/runnel/internal/tool/perf/round"
 	"github.com/runnelmq/runnel/internal/tool/perf/workload"
 )
 
-// warn collects the warnings of all rows. One that only some rows have names those.
-func (rep *Report) warn() {
-	var texts []string
+// remarks collects what of says about each row. A text that only some rows have names those.
+func (rep *Report) remarks(of func(*Row) []string) (texts []string) {
 	labels := map[string][]string{}
 	for _, row := range rep.Rows {
-		for _, text := range warningsOf(row, rep.Machine.GOMAXPROCS) {
+		for _, text := range of(row) {
 			if labels[text] == nil {
 				texts = append(texts, text)
 			}
 			labels[text] = append(labels[text], rep.label(row))
 		}
 	}
-	for _, text := range texts {
+	for i, text := range texts {
 		if len(labels[text]) < len(rep.Rows) {
-			text += " (" + strings.Join(labels[text], ", ") + ")"
+			texts[i] += " (" + strings.Join(labels[text], ", ") + ")"
 		}
-		rep.Warnings = append(rep.Warnings, text)
 	}
+	return texts
+}
+
+// warn collects the warnings of the run and of its rows.
+func (rep *Report) warn() {
+	if idle := rep.plan.describeIdleKeys(); idle != "" {
+		rep.Warnings = append(rep.Warnings, idle)
+	}
+	rep.Warnings = append(rep.Warnings, rep.remarks(func(row *Row) []string { return warningsOf(row, rep.Machine.GOMAXPROCS) })...)
 	for _, row := range rep.Rows {
 		sameValue := func(other *Row) bool { return other.Value == row.Value }
 		if first := rep.Rows[slices.IndexFunc(rep.Rows, sameValue)]; isSynced(first) != isSynced(row) {
@@ -38,9 +47,30 @@ func (rep *Report) warn() {
 	}
 }
 
+// describeIdleKeys says if the settings for keys have no effect on any row. Otherwise it returns "".
+func (p *Plan) describeIdleKeys() string {
+	hasKeys := p.anyPoint(func(w workload.Workload) bool { return w.Keys != workload.NoKeys })
+	setsKeys := p.anyPoint(func(w workload.Workload) bool { return w.PerKey > 0 || w.KeyCount != workload.Default().KeyCount })
+	switch {
+	case !hasKeys && setsKeys:
+		return "--per-key and --key-count have no effect, since the records have no keys. Add --keys."
+	case !hasKeys || p.anyPoint(workload.Workload.LimitsKeys):
+		return ""
+	case p.anyPoint(workload.Workload.IsQueue):
+		return "The keys have no effect on the jobs: any number of one key run at a time. If your queue has PerKey, add --per-key."
+	case !p.anyPoint(func(w workload.Workload) bool { return w.Partitions > 1 }):
+		return "The keys have no effect, since they only choose a partition, and there is one. Add --partitions."
+	}
+	return ""
+}
+
+func (p *Plan) anyPoint(is func(workload.Workload) bool) bool {
+	return slices.ContainsFunc(p.points, func(pt point) bool { return is(pt.workload) })
+}
+
 func isSynced(row *Row) bool { return strings.HasPrefix(row.Survives, survivesPowerCut) }
 
-// saturated is the share of the CPUs from which they count as the limit.
+// saturated is the share of the CPUs, or of the workers, from which they count as the limit.
 const saturated = 0.85
 
 // warningsOf says where the figures of a row may mislead.
@@ -63,6 +93,12 @@ func warningsOf(row *Row, cpus int) (warnings []string) {
 	add(w.JobTime > 0 && r.Signs.JobTime > w.JobTime*11/10,
 		"The jobs took over a tenth longer than --job-time, since the system's timers can be a millisecond late.")
 	add(!w.IsQueue() && w.Groups > 0 && w.Members > w.Partitions, "A group has more members than partitions, so some read nothing.")
+	add(w.Backlog > 0 && r.Signs.ReadFromDisk < w.Backlog/2, "The backlog had just been written, so it was read from the page cache as far "+
+		"as that holds it. After a reboot or a long outage it comes from the disk, which can be much slower. To measure that, make --backlog "+
+		"twice the target's memory.")
+	if repeats := describeRepeats(row); repeats != "" {
+		warnings = append(warnings, repeats)
+	}
 	// Where this process sees all CPUs, the rest of the machine's load is that of others.
 	others := r.MachineBusy - row.Cores/float64(runtime.NumCPU())
 	add(row.site.info.Kind == Embedded && others > 0.25, "Other processes used over a quarter of the machine's CPUs.")
@@ -70,6 +106,24 @@ func warningsOf(row *Row, cpus int) (warnings []string) {
 		warnings = append(warnings, limit)
 	}
 	return warnings
+}
+
+// describeRepeats says if compression has had an easier task than in production, since batches have held a value more than once.
+// Otherwise it returns "".
+func describeRepeats(row *Row) string {
+	w, sent := row.point.workload, row.traffic
+	const advice = " Real records shrink less. Give --payload-file more lines, raise --random-values, or use --record-size alone."
+	isLetters := w.PayloadFile == "" && !w.IsRandomized
+	switch topicCodec := row.site.settings["compression.type"]; {
+	case isLetters || sent.Records <= int64(len(row.point.values))*sent.Batches:
+		return ""
+	case sent.CompressedBytes < sent.Bytes:
+		return fmt.Sprintf("The values repeat within a batch, so compression made the batches %s times smaller.%s",
+			chart.Scaled(float64(sent.Bytes)/float64(sent.CompressedBytes), 1000, ""), advice)
+	case row.site.info.Kind == Kafka && !slices.Contains([]string{"", "producer", "uncompressed"}, topicCodec):
+		return "The values repeat within a batch, which the broker compresses." + advice
+	}
+	return ""
 }
 
 // describeOwnLimit says if the generator, and not the target, has decided a figure. Otherwise it returns "".

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/stream"
 )
 
 const (
@@ -157,30 +158,39 @@ func (r *round) awaitDeliveries(ctx context.Context) error {
 	var arrived int64
 	lastArrival := r.now()
 	r.watch(ctx, "checking the records", nil, func(c counts) bool {
-		if all := r.arrivals(); all > arrived {
+		deliveries, retriesLeft := r.arrivals()
+		if all := deliveries - retriesLeft; all > arrived {
 			arrived, lastArrival = all, c.at
 		}
-		return c.delivered == c.sent || c.at-lastArrival > lossTime
+		return (c.delivered == c.sent && retriesLeft == 0) || c.at-lastArrival > lossTime
 	})
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	lost := "acknowledged records"
+	if r.Workload.Acks == stream.AcksNone {
+		lost = "records of --acks 0, which a target may drop,"
+	}
 	for _, t := range r.topics {
 		for _, g := range t.groups {
 			if loss := g.ledger.describeLoss(); loss != "" {
-				return fmt.Errorf("%w: acknowledged records are lost: after %v without a delivery, %s", ErrFault, lossTime, loss)
+				return fmt.Errorf("%w: %s are lost: after %v without a delivery, %s", ErrFault, lost, lossTime, loss)
+			}
+			if left := g.retries.count(); left > 0 {
+				return fmt.Errorf("%w: after %v without a delivery, the queue %s has not retried %d of its failed jobs", ErrFault, lossTime, g.name, left)
 			}
 		}
 	}
 	return nil
 }
 
-// arrivals returns the deliveries to all groups.
-func (r *round) arrivals() (sum int64) {
+// arrivals returns the deliveries to all groups, and how many of those have failed and are still to be retried.
+func (r *round) arrivals() (deliveries, retriesLeft int64) {
 	for _, t := range r.topics {
 		for _, g := range t.groups {
-			sum += g.ledger.total.Load()
+			deliveries += g.ledger.total.Load()
+			retriesLeft += g.retries.count()
 		}
 	}
-	return sum
+	return deliveries, retriesLeft
 }

@@ -2,6 +2,7 @@ package round
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/tool/host"
@@ -16,9 +17,11 @@ type measurement struct {
 	caughtUp *counts
 	isCut    bool
 
-	cpu  time.Duration // at first that of the whole process, and then that of the phase
-	load host.Load
-	busy float64
+	cpu    time.Duration // at first that of the whole process, and then that of the phase
+	load   host.Load
+	busy   float64
+	memory int64      // the most bytes of the process
+	disk   diskCounts // like cpu
 }
 
 // A series has a moment in each firstStep, and fewer once that would be more than maxSeries.
@@ -33,7 +36,10 @@ func (m *measurement) begin() {
 	m.step = firstStep
 	m.cpu = host.OwnCPU()
 	m.load = host.LoadNow()
+	m.disk = m.countDisk()
 }
+
+func (m *measurement) noteMemory() { m.memory = max(m.memory, host.Memory(os.Getpid())) }
 
 func (m *measurement) run(ctx context.Context) {
 	w := m.Workload
@@ -53,6 +59,8 @@ func (m *measurement) run(ctx context.Context) {
 	m.isCut = last.at < end
 	m.cpu = host.OwnCPU() - m.cpu
 	m.busy = host.LoadNow().BusySince(m.load)
+	m.disk = m.countDisk().since(m.disk)
+	m.noteMemory()
 	if n := len(m.series); n > 1 && last.at-m.series[n-1].at < m.step/2 {
 		m.series = m.series[:n-1] // a very short step would have a wild rate
 	}
@@ -93,6 +101,7 @@ func (m *measurement) note(c counts) {
 	if c.at-m.series[len(m.series)-1].at < m.step {
 		return
 	}
+	m.noteMemory()
 	m.series = append(m.series, c)
 	if len(m.series) > maxSeries {
 		for i := range (len(m.series) + 1) / 2 {
@@ -102,3 +111,21 @@ func (m *measurement) note(c counts) {
 		m.step *= 2
 	}
 }
+
+// diskCounts are bytes: those that the process has read and written, and those that the disk of Dir has got. What is not known is 0.
+type diskCounts struct{ ownReads, ownWrites, deviceWrites int64 }
+
+func (r *round) countDisk() (c diskCounts) {
+	c.ownReads = host.OwnReads()
+	c.ownWrites, _ = host.OwnWrites()
+	c.deviceWrites, _ = host.DiskCounts(r.Dir)
+	return c
+}
+
+func (c diskCounts) since(before diskCounts) diskCounts {
+	return diskCounts{c.ownReads - before.ownReads, c.ownWrites - before.ownWrites, c.deviceWrites - before.deviceWrites}
+}
+
+// written takes the lower of two counts that can both be too high. The disk's includes other processes. That of the process has a whole
+// folio of the page cache for each change, which can be a hundred times the blocks that are written.
+func (c diskCounts) written() int64 { return min(c.ownWrites, c.deviceWrites) }

@@ -64,3 +64,13 @@ func (m *meters) sum() *meter {
 	}
 	return sum
 }
+
+// A meanTime is the mean of some durations. It is safe for concurrent use.
+type meanTime struct{ count, nanos atomic.Int64 }
+
+func (m *meanTime) add(d time.Duration) {
+	m.count.Add(1)
+	m.nanos.Add(int64(d))
+}
+
+func (m *meanTime) get() time.Duration { return time.Duration(m.nanos.Load() / max(m.count.Load(), 1)) }

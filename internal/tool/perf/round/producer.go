@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/tool/host"
 	"github.com/runnelmq/runnel/internal/tool/perf/workload"
 	"github.com/runnelmq/runnel/stream"
@@ -90,6 +91,7 @@ func (r *round) openProducers(ctx context.Context, t *topic) (err error) {
 		config := stream.ProducerConfig{
 			Acks: w.Acks, Compression: w.Compression, Linger: w.Linger, BatchSize: int(w.BatchSize), MaxMessageBytes: r.messageLimit(),
 		}
+		hidden.Of(&config).SendsAcks = true
 		if w.Transaction > 0 {
 			config.TransactionalID = fmt.Sprintf("%s-p%d", t.name, i)
 			config.Acks = stream.AcksDefault
@@ -199,7 +201,7 @@ func (p *producer) send(ctx context.Context, b burst, how workload.Send) (err er
 		sender = p.txn
 	}
 	if how == workload.Waiting {
-		if _, err := sender.ProduceSync(ctx, p.generator.next(b.due)); err != nil {
+		if err := p.sendAndWait(ctx, sender, p.generator.next(b.due)); err != nil {
 			return p.wrap(err)
 		}
 	} else {
@@ -212,6 +214,28 @@ func (p *producer) send(ctx context.Context, b burst, how workload.Send) (err er
 		p.acknowledge(b)
 	}
 	return nil
+}
+
+// sendAndWait sends a job with an id as a program does, which also waits to hear whether it is a duplicate. That needs the record's offset.
+func (p *producer) sendAndWait(ctx context.Context, sender stream.Sender, record *stream.Record) (err error) {
+	if w := &p.round.Workload; w.HasJobIDs && p.txn == nil && w.Acks != stream.AcksNone {
+		_, err = p.topic.jobs.Enqueue(ctx, p.client, record)
+	} else {
+		_, err = sender.ProduceSync(ctx, record)
+	}
+	return err
+}
+
+// traffic sums up what the clients of all producers have sent.
+func (r *round) traffic() (sum Traffic) {
+	for i, p := range r.producers {
+		if i > 0 && p.client == r.producers[i-1].client {
+			continue
+		}
+		m := p.client.Metrics()
+		sum.Add(Traffic{Records: m.Records, Batches: m.Batches, Bytes: m.Bytes, CompressedBytes: m.WrittenBytes})
+	}
+	return sum
 }
 
 func (p *producer) sendInBulk(ctx context.Context, sender stream.Sender, b burst) {

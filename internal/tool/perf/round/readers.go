@@ -15,6 +15,7 @@ type group struct {
 	ledger    ledger
 	consumers []stream.Consumer
 	queues    []stream.Queue
+	retries   retries
 }
 
 func (r *round) newGroup(t *topic, name string) *group {
@@ -112,41 +113,6 @@ func (r *round) timeDeliveries(records []stream.Record, m *meter) {
 		current.records++
 	}
 	count()
-}
-
-func (r *round) openQueue(ctx context.Context, t *topic, g *group) error {
-	q, err := r.client.NewQueue(ctx, stream.QueueConfig{Group: g.name, Topics: []string{t.name}, Workers: r.Workload.Workers})
-	if err != nil {
-		return err
-	}
-	g.queues = append(g.queues, q)
-	m := r.meters.pick()
-	r.running.Go(func() {
-		if chans.Await(ctx, r.mayRead.c) != nil {
-			return
-		}
-		err := q.Run(ctx, func(_ context.Context, d *stream.Delivery) error {
-			if r.receive(ctx, []stream.Record{d.Record}, g, m) == nil { // an error ends the round
-				r.work(ctx)
-			}
-			return nil
-		})
-		r.fail(fmt.Errorf("running the queue %s: %w", g.name, err))
-	})
-	return nil
-}
-
-// work takes the time of a job.
-func (r *round) work(ctx context.Context) {
-	if r.Workload.JobTime == 0 || chans.IsClosed(r.hurry.c) {
-		return
-	}
-	began := r.now()
-	chans.SleepUnless(ctx, r.Workload.JobTime, r.hurry.c)
-	if took := r.now() - began; took >= r.Workload.JobTime {
-		r.jobs.Add(1)
-		r.jobNanos.Add(int64(took))
-	}
 }
 
 // isSpread reports whether the members have all partitions, in even shares. A rebalance would then move none.

@@ -2,6 +2,7 @@ package round
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"time"
@@ -41,6 +42,14 @@ func stampOf(value []byte) (_ stamp, ok bool) {
 	return stamp{producer: int(first >> numberBits), number: int64(first & (1<<numberBits - 1)), due: due}, true
 }
 
+// hash returns a number that differs for each record of a topic, and looks random. It is the finalizer of SplitMix64, which is a bijection.
+func (s stamp) hash() uint64 {
+	x := (uint64(s.producer)<<numberBits | uint64(s.number)) + 0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
 // MeanSize returns the mean bytes of a record's key and value.
 func MeanSize(w workload.Workload, values [][]byte) float64 {
 	if w.Keys == workload.NoKeys {
@@ -70,9 +79,6 @@ func largest(values [][]byte) (size int) {
 	return size
 }
 
-// zipfExponent gives the most frequent of 10 000 skewed keys 15 % of the records.
-const zipfExponent = 1.1
-
 // A generator makes the records of one producer.
 type generator struct {
 	values    [][]byte
@@ -87,6 +93,9 @@ func newGenerator(w workload.Workload, values [][]byte, topic string, producer i
 	random := rand.New(rand.NewPCG(seed, 0))
 	g := generator{values: values, nextValue: random.IntN(len(values)), stamp: stamp{producer: producer}}
 	g.record.Topic = topic
+	if w.HasJobIDs {
+		g.record.Headers = []stream.Header{stream.JobID("")}
+	}
 	keys := uint64(w.KeyCount)
 	switch w.Keys {
 	case workload.NoKeys:
@@ -102,7 +111,7 @@ func newGenerator(w workload.Workload, values [][]byte, topic string, producer i
 	case workload.RandomKeys:
 		g.nextKey = func() uint64 { return random.Uint64N(keys) }
 	case workload.SkewedKeys:
-		g.nextKey = rand.NewZipf(random, zipfExponent, 1, keys-1).Uint64
+		g.nextKey = rand.NewZipf(random, workload.ZipfExponent, 1, keys-1).Uint64
 	}
 	g.record.Key = make([]byte, keySize)
 	return g
@@ -119,6 +128,10 @@ func (g *generator) next(due time.Duration) *stream.Record {
 	}
 	g.stamp.due = due
 	g.stamp.writeTo(value)
+	if g.record.Headers != nil { // like a UUID, an id has 32 digits and no order, which is the harder case for an index
+		id := &g.record.Headers[0]
+		id.Value = fmt.Appendf(id.Value[:0], "%016x%016x", g.stamp.hash(), g.stamp.number)
+	}
 	g.stamp.number++
 	g.record.Value = value
 	if g.nextKey != nil {

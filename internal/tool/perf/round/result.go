@@ -30,9 +30,30 @@ type Result struct {
 	// MachineBusy is the share of the machine's CPUs that all processes used, or 0 where that is not known.
 	MachineBusy float64  `json:"machine_busy"`
 	Series      []Moment `json:"series"`
+	// Memory is the most bytes that the process had without its mapped files, and Written the bytes that it wrote to disks. Both are 0 where
+	// they are not known, and for a server, whose own would count.
+	Memory  int64   `json:"memory_bytes,omitzero"`
+	Written int64   `json:"written_bytes,omitzero"`
+	Traffic Traffic `json:"traffic"`
 
 	Signs      Signs       `json:"-"`
 	Histograms *Histograms `json:"-"`
+}
+
+// Traffic is what the producers have sent in a whole round. Its bytes are those of batches, with their framing.
+type Traffic struct {
+	Records         int64 `json:"records"`
+	Batches         int64 `json:"batches"`
+	Bytes           int64 `json:"bytes"`
+	CompressedBytes int64 `json:"compressed_bytes"`
+}
+
+// Add adds other to t.
+func (t *Traffic) Add(other Traffic) {
+	t.Records += other.Records
+	t.Batches += other.Batches
+	t.Bytes += other.Bytes
+	t.CompressedBytes += other.CompressedBytes
 }
 
 // Signs say what has limited a round.
@@ -50,6 +71,10 @@ type Signs struct {
 	Oversleep time.Duration
 	// JobTime is how long a job took on average, or 0.
 	JobTime time.Duration
+	// IsHotKeyLate says that the jobs of the hottest skewed key waited far longer than the others.
+	IsHotKeyLate bool
+	// ReadFromDisk is the bytes that the process did not find in the page cache, or 0 where that is not known.
+	ReadFromDisk int64
 }
 
 // CatchUp says how the readers worked off a backlog.
@@ -84,8 +109,14 @@ func (m *measurement) result(size float64) (Result, error) {
 		Signs: Signs{
 			IsCut: m.isCut, Idle: (last.idle - first.idle).Seconds() / seconds / float64(m.producerCount()),
 			AreReadersBehind: m.areReadersBehind(), Oversleep: sum.oversleep.Quantile(990),
-			JobTime: time.Duration(m.jobNanos.Load() / max(m.jobs.Load(), 1)),
+			JobTime: m.jobTimes.get(), IsHotKeyLate: m.hotWaits.get() > 2*m.otherWaits.get()+time.Millisecond,
 		},
+	}
+	result.Traffic = m.traffic()
+	if m.IsEmbedded {
+		result.Memory = m.memory
+		result.Written = m.disk.written()
+		result.Signs.ReadFromDisk = m.disk.ownReads
 	}
 	result.Signs.IsStarting = m.isStarting(sum.ack.Quantile(500))
 	if c := m.caughtUp; c != nil {
@@ -122,8 +153,8 @@ func (m *measurement) lasts() bool {
 	if w.Rate == 0 {
 		return true
 	}
-	// A job counts when it starts, so too few workers show only once all are busy.
-	if w.Rate*w.JobTime.Seconds() > w.AllWorkers() {
+	// A job counts when it starts, so too few workers show only once all are busy. The backlog of one key can look like noise.
+	if w.BusyWorkers(w.Rate) > w.AllWorkers() || w.Rate > w.KeyLimit() {
 		return false
 	}
 	// On a very busy machine, the counters are first read after the last record was due. A stall then shows no growth.

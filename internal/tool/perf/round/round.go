@@ -38,6 +38,8 @@ type Config struct {
 	MaxRecords int64
 	// IsEmbedded says that the client is an engine of the round's own. Its topics and groups are left, since the caller removes it whole.
 	IsEmbedded bool
+	// Dir is a directory on the disk of that engine.
+	Dir string
 	// IsRealTime lets producers keep their pace with the system's timers, which do not work in virtual time.
 	IsRealTime bool
 	// Progress, if not nil, is called several times a second, with the name of the phase and the records so far.
@@ -73,7 +75,9 @@ type round struct {
 	mayRead    signal // the readers may begin
 	hurry      signal // producers give up what they still owe, and jobs take no time
 
-	jobs, jobNanos atomic.Int64 // of the jobs that slept to their end
+	jobTimes meanTime // of the jobs that slept to their end
+	// These are how long the jobs of the hottest key, and those of all others, have waited for their start.
+	hotWaits, otherWaits meanTime
 }
 
 // A topic has its own producers and groups.
@@ -82,6 +86,7 @@ type topic struct {
 	mayExist  bool
 	producers []*producer
 	groups    []*group
+	jobs      *stream.Jobs // of the first group, if jobs have ids
 }
 
 // A signal is a channel that any goroutine may close.
@@ -176,6 +181,9 @@ func (r *round) newTopic(name string) *topic {
 	}
 	for i := range max(r.Workload.Groups, 1) {
 		t.groups = append(t.groups, r.newGroup(t, fmt.Sprintf("%s-g%d", name, i)))
+	}
+	if r.Workload.HasJobIDs {
+		t.jobs = stream.JobsOf(r.client, t.groups[0].name)
 	}
 	return t
 }

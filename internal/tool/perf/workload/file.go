@@ -8,53 +8,73 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // maxFileBytes is a thousand times the size of a workload with its licence.
 const maxFileBytes = 1 << 20
 
-// Load reads a workload file. Keys that it lacks have their defaults. An error names the file, and the key with its line.
-func Load(name string) (Workload, error) {
+// Load reads a workload file. Keys that it lacks have their defaults. An error names the file, and the key with its line. The notes say
+// what was not taken at its word.
+func Load(name string) (_ Workload, notes []string, _ error) {
 	file, err := os.Open(name)
 	if err != nil {
-		return Workload{}, err
+		return Workload{}, nil, err
 	}
 	defer file.Close()
 	text, err := io.ReadAll(io.LimitReader(file, maxFileBytes+1))
 	if err != nil {
-		return Workload{}, err
+		return Workload{}, nil, err
 	}
-	w, err := Parse(text)
+	w, notes, err := Parse(text)
 	if err != nil {
-		return Workload{}, fmt.Errorf("%s: %w", name, err)
+		return Workload{}, nil, fmt.Errorf("%s: %w", name, err)
 	}
 	w.fileDir = filepath.Dir(name)
-	return w, nil
+	return w, notes, nil
 }
 
+// unlimitedRate is the producerRate with which the workloads of the OpenMessaging Benchmark ask for the highest rate.
+const unlimitedRate = 10_000_000
+
 // Parse is Load for the text of a file.
-func Parse(text []byte) (Workload, error) {
+func Parse(text []byte) (_ Workload, notes []string, _ error) {
 	w := Default()
 	pairs, err := mappingOf(text)
 	if err != nil {
-		return w, err
+		return w, nil, err
 	}
 	isSet := map[string]bool{}
+	var skipped []string
 	for pair := range slices.Chunk(pairs, 2) {
 		key, value := pair[0], pair[1]
-		if isSet[key.Value] {
-			return w, fmt.Errorf("line %d: %s is given twice", key.Line, key.Value)
+		i := slices.IndexFunc(Settings, func(s Setting) bool { return s.Key == key.Value })
+		switch {
+		case i < 0:
+			skipped = append(skipped, key.Value)
+			err = refuseNearKey(key.Value)
+		case isSet[key.Value]:
+			err = fmt.Errorf("%s is given twice", key.Value)
+		default:
+			isSet[key.Value] = true
+			err = w.setKey(Settings[i], value)
 		}
-		isSet[key.Value] = true
-		if err := w.setKey(key.Value, value); err != nil {
-			return w, fmt.Errorf("line %d: %w", key.Line, err)
+		if err != nil {
+			return w, nil, fmt.Errorf("line %d: %w", key.Line, err)
 		}
 	}
-	return w, nil
+	if len(skipped) > 0 {
+		notes = append(notes, "these keys are unknown, and have no effect: "+notation.ListNames(skipped))
+	}
+	if w.Rate == unlimitedRate {
+		w.Rate = 0
+		notes = append(notes, "a producerRate of 10 million means no limit; --rate 10M offers that rate")
+	}
+	return w, notes, nil
 }
 
 // mappingOf returns the keys and the values of a file, in turns.
@@ -78,17 +98,12 @@ func mappingOf(text []byte) ([]*yaml.Node, error) {
 
 const nullTag = "!!null"
 
-func (w *Workload) setKey(key string, node *yaml.Node) error {
-	i := slices.IndexFunc(Settings, func(s Setting) bool { return s.Key == key })
-	if i < 0 {
-		return unknownKey(key)
-	}
-	s := Settings[i]
+func (w *Workload) setKey(s Setting, node *yaml.Node) error {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
 	if node.Kind != yaml.ScalarNode {
-		return fmt.Errorf("%s takes one value; --sweep %s=… tries several", key, s.Flag)
+		return fmt.Errorf("%s takes one value; --sweep %s=… tries several", s.Key, s.Flag)
 	}
 	if node.Tag == nullTag {
 		return nil
@@ -97,22 +112,12 @@ func (w *Workload) setKey(key string, node *yaml.Node) error {
 	if node.Tag == "!!int" || node.Tag == "!!float" {
 		text = strings.ReplaceAll(text, "_", "")
 	}
-	if _, err := strconv.ParseFloat(text, 64); err == nil {
-		text += s.unit
+	if err := w.set(s, s.WithUnit(text)); err != nil {
+		return fmt.Errorf("%s: %w", s.Key, err)
 	}
-	if err := w.set(s, text); err != nil {
-		return fmt.Errorf("%s: %w", key, err)
+	if s.Flag == "backlog" {
+		w.backlogOfAll = w.Backlog
+		w.derive()
 	}
 	return nil
-}
-
-func unknownKey(key string) error {
-	var keys []string
-	for _, s := range Settings {
-		if strings.EqualFold(s.Key, key) || s.Flag == key {
-			return fmt.Errorf("unknown key %q; use %s", key, s.Key)
-		}
-		keys = append(keys, s.Key)
-	}
-	return fmt.Errorf("unknown key %q; the keys are %s", key, strings.Join(keys, ", "))
 }

@@ -17,8 +17,10 @@ import (
 )
 
 const (
-	// maxPayloadBytes limits the values that are held in memory.
-	maxPayloadBytes = 1 << 30
+	// These limit the values, which are held in memory. Reading a file takes twice its size.
+	maxValues          = 1_000_000
+	maxPayloadBytes    = 256 << 20
+	maxRandomizedBytes = 1 << 30
 	// letterBytes is the number of bytes after which random letters repeat. It exceeds a batch, within which the codecs find repeats.
 	letterBytes = 2 << 20
 )
@@ -40,9 +42,8 @@ func (w Workload) Values() ([][]byte, error) {
 }
 
 func (w Workload) randomized() (values [][]byte, _ error) {
-	const sliceBytes = 24
-	if int64(w.PoolSize)*(w.RecordSize+sliceBytes) > maxPayloadBytes {
-		return nil, fmt.Errorf("%d randomized values take more than %s; lower --random-values", w.PoolSize, humanize.IBytes(maxPayloadBytes))
+	if int64(w.PoolSize)*w.RecordSize > maxRandomizedBytes {
+		return nil, fmt.Errorf("%d randomized values take more than %s; lower --random-values", w.PoolSize, humanize.IBytes(maxRandomizedBytes))
 	}
 	for range max(w.PoolSize, 1) {
 		value := make([]byte, w.RecordSize)
@@ -58,8 +59,8 @@ func (w Workload) payloads() ([][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("payload file: %w; --record-size %d sends random letters in its place", err, w.RecordSize)
 	}
-	// In the OpenMessaging Benchmark, the file is one value of messageSize bytes, whatever it holds.
-	if w.fileDir != "" && info.Size() == w.RecordSize {
+	// In the OpenMessaging Benchmark, the file is one value of messageSize bytes, whatever it holds. A device has the size 0, and may have no end.
+	if w.fileDir != "" && info.Size() == w.RecordSize && w.RecordSize > 0 {
 		value, err := os.ReadFile(name)
 		return [][]byte{value}, err
 	}
@@ -106,15 +107,18 @@ func ReadPayloads(name string, delimiter *regexp.Regexp) ([][]byte, error) {
 	} else if len(text) > maxPayloadBytes { // a pipe has no size
 		return nil, tooLarge
 	}
-	values := split(text, delimiter)
-	if len(values) == 0 {
+	values, ok := split(text, delimiter)
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("%s has more than %s values", name, humanize.Comma(maxValues))
+	case len(values) == 0:
 		return nil, fmt.Errorf("%s has no value", name)
 	}
 	return values, nil
 }
 
-// split returns the values that are not empty. They alias text.
-func split(text []byte, delimiter *regexp.Regexp) (values [][]byte) {
+// split returns the values that are not empty, or false if there are more than maxValues. They alias text.
+func split(text []byte, delimiter *regexp.Regexp) (values [][]byte, ok bool) {
 	add := func(value []byte) {
 		if len(value) > 0 {
 			values = append(values, value)
@@ -123,14 +127,18 @@ func split(text []byte, delimiter *regexp.Regexp) (values [][]byte) {
 	if delimiter == nil {
 		for line := range bytes.SplitSeq(text, []byte("\n")) {
 			add(bytes.TrimSuffix(line, []byte("\r")))
+			if len(values) > maxValues {
+				return nil, false
+			}
 		}
-		return values
+		return values, true
 	}
+	matches := delimiter.FindAllIndex(text, maxValues+1)
 	start := 0
-	for _, match := range delimiter.FindAllIndex(text, -1) {
+	for _, match := range matches {
 		add(text[start:match[0]])
 		start = match[1]
 	}
 	add(text[start:])
-	return values
+	return values, max(len(matches), len(values)) <= maxValues
 }

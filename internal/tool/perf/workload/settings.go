@@ -3,6 +3,7 @@ package workload
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -91,13 +92,13 @@ var Settings = []Setting{
 		value: func(w *Workload) value { return text{&w.PayloadFile} },
 	}, {
 		Flag: "randomized", Key: "useRandomizedPayloads", Usage: "`true` for values of random bytes that zeros follow",
-		value: func(w *Workload) value { return choose(&w.IsRandomized, named[bool]{{"false", false}, {"true", true}}) },
+		value: func(w *Workload) value { return truth(&w.IsRandomized) },
 	}, {
 		Flag: "random-share", Key: "randomBytesRatio", Usage: "the `share` of random bytes in a randomized value",
 		value: func(w *Workload) value { return fraction{&w.RandomShare, 1} },
 	}, {
 		Flag: "random-values", Key: "randomizedPayloadPoolSize", Usage: "`number` of different randomized values",
-		value: func(w *Workload) value { return count{&w.PoolSize, 0, anyNumber} },
+		value: func(w *Workload) value { return count{&w.PoolSize, 0, maxValues} },
 	}, {
 		Flag: "groups", Key: "subscriptionsPerTopic", Usage: "`number` of groups, or queues, that read each topic; may be 0",
 		value: func(w *Workload) value { return count{&w.Groups, 0, anyNumber} },
@@ -110,6 +111,15 @@ var Settings = []Setting{
 	}, {
 		Flag: "job-time", Key: "jobTime", Usage: "`duration` for which a job sleeps",
 		value: func(w *Workload) value { return span{&w.JobTime, 0, 10 * time.Minute} },
+	}, {
+		Flag: "per-key", Key: "perKey", Usage: "`number` of jobs of one key that may run at a time; 0: no limit",
+		value: func(w *Workload) value { return count{&w.PerKey, 0, 100_000} },
+	}, {
+		Flag: "job-ids", Key: "jobIds", Usage: "`true` gives each job an id of its own, by which the queue looks for duplicates",
+		value: func(w *Workload) value { return truth(&w.HasJobIDs) },
+	}, {
+		Flag: "fail-share", Key: "failShare", Usage: "the `share` of the jobs that fail once, and are retried after a second",
+		value: func(w *Workload) value { return fraction{&w.FailShare, 1} },
 	}, {
 		Flag: "backlog", Key: "consumerBacklogSizeGB", unit: "GiB", Usage: "`size` of the values that wait when the readers start",
 		value: func(w *Workload) value { return size{&w.Backlog, 1 << 50} },
@@ -128,13 +138,21 @@ var Settings = []Setting{
 		value: func(w *Workload) value { return warmup{w} },
 	}, {
 		Flag: "duration", Key: "testDurationMinutes", unit: "m",
-		Usage: "`duration` that each round measures (default 2.5s, or ten times --job-time)",
+		Usage: "`duration` that each round measures (default 2.5s, or ten times a job with its retry)",
 		value: func(w *Workload) value { return duration{w} },
 	},
 }
 
 // Get returns the text of a setting, as its flag takes it.
 func (s Setting) Get(w Workload) string { return s.value(&w).String() }
+
+// WithUnit adds the unit that the setting's key names to a bare number.
+func (s Setting) WithUnit(text string) string {
+	if _, err := strconv.ParseFloat(text, 64); err == nil {
+		return text + s.unit
+	}
+	return text
+}
 
 // Amount returns the value of a setting that is a number, a size or a duration.
 func (s Setting) Amount(w Workload) (_ float64, isAmount bool) {
@@ -178,6 +196,8 @@ func (w Workload) With(s Setting, text string) (Workload, error) {
 	case "payload-file":
 		w.IsRandomized = false
 		w.fileDir = ""
+	case "backlog":
+		w.backlogOfAll = 0
 	}
 	err := w.set(s, text)
 	return w, err
@@ -185,10 +205,19 @@ func (w Workload) With(s Setting, text string) (Workload, error) {
 
 func (w *Workload) set(s Setting, text string) error {
 	err := s.value(w).Set(text)
-	if !w.hasDuration {
-		w.Duration = max(defaultDuration, jobsPerRound*w.JobTime)
-	}
+	w.derive()
 	return err
+}
+
+// derive sets the fields that follow from others.
+func (w *Workload) derive() {
+	if !w.hasDuration {
+		w.Duration = max(defaultDuration, jobsPerRound*(w.JobTime+w.retryDelay()))
+	}
+	if w.backlogOfAll > 0 {
+		groups := int64(max(w.Groups, 1))
+		w.Backlog = (w.backlogOfAll + groups - 1) / groups
+	}
 }
 
 // Texts returns all settings by the names of their flags.

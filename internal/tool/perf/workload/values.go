@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/runnelmq/runnel/internal/tool/notation"
 )
 
 // A value reads and shows one field of a workload. Set accepts what String returns.
@@ -22,6 +24,10 @@ type text struct{ field *string }
 func (v text) String() string { return *v.field }
 
 func (v text) Set(s string) error {
+	const longest = 1024
+	if len(s) > longest {
+		return fmt.Errorf("want at most %d bytes", longest)
+	}
 	*v.field = s
 	return nil
 }
@@ -64,7 +70,11 @@ func (v rate) Set(s string) error {
 	if s == "-1" { // as in Kafka's tool
 		s = "0"
 	}
-	s = strings.NewReplacer("k", "e3", "K", "e3", "M", "e6").Replace(s)
+	for suffix, exponent := range map[string]string{"k": "e3", "K": "e3", "M": "e6"} {
+		if number, ok := strings.CutSuffix(s, suffix); ok {
+			s = number + exponent
+		}
+	}
 	if err := (fraction{v.field, 1e9}).Set(s); err != nil || (*v.field > 0 && *v.field < 0.01) {
 		return errors.New("want 0, or from 0.01 to 1000M records a second, such as 500 or 20k")
 	}
@@ -86,11 +96,11 @@ func (v size) String() string {
 }
 
 func (v size) Set(s string) error {
-	n, err := humanize.ParseBytes(s)
-	if err != nil || n > uint64(v.most) {
+	n, err := notation.ParseSize(s)
+	if err != nil || n > v.most {
 		return fmt.Errorf("want a size such as 500 or 64KiB, up to %s", humanize.IBytes(uint64(v.most)))
 	}
-	*v.field = int64(n)
+	*v.field = n
 	return nil
 }
 
@@ -165,6 +175,8 @@ type choice[T comparable] struct {
 }
 
 func choose[T comparable](field *T, choices named[T]) value { return choice[T]{field, choices} }
+
+func truth(field *bool) value { return choose(field, named[bool]{{"false", false}, {"true", true}}) }
 
 func (v choice[T]) String() string {
 	for _, c := range v.choices {

@@ -38,7 +38,10 @@ type Workload struct {
 	Members    int // of each group
 	Workers    int // of each member; 0: the readers are consumer groups
 	JobTime    time.Duration
-	Backlog    int64 // bytes of values
+	PerKey     int // 0: no limit
+	HasJobIDs  bool
+	FailShare  float64 // of the jobs, whose first attempt fails
+	Backlog    int64   // bytes of the values that each group finds
 	DrainShare float64
 
 	Rate     float64 // records a second, of all producers together; 0: as fast as the readers follow
@@ -48,6 +51,8 @@ type Workload struct {
 	warmup      *time.Duration // nil: the default
 	hasDuration bool           // Duration is not the default
 	fileDir     string         // of the workload file, if PayloadFile comes from there
+	// backlogOfAll is the backlog of a file, or 0. As in the OpenMessaging Benchmark, it is the sum over the groups of a topic.
+	backlogOfAll int64
 }
 
 // Send says how a producer calls its client.
@@ -103,7 +108,8 @@ func (w Workload) Warmup() time.Duration {
 		return *w.warmup
 	}
 	// Workers that have started together take their jobs in waves. Half a job more puts both ends of the measurement between two waves.
-	return min(w.Duration/5, time.Minute) + w.JobTime/2
+	// The load is complete only once the first retries have begun.
+	return max(min(w.Duration/5, time.Minute), 2*w.retryDelay()) + w.JobTime/2
 }
 
 // IsQueue reports whether the readers are queues.
@@ -133,8 +139,8 @@ func (w Workload) Check() error {
 			clients, maxClients)
 	case topics*float64(w.Partitions) > maxPartitions:
 		return fmt.Errorf("the workload has more than %d partitions; lower --topics or --partitions", maxPartitions)
-	case w.JobTime > 0 && !w.IsQueue():
-		return errors.New("--job-time needs a queue; give it --workers")
+	case w.queueFlag() != "" && !w.IsQueue():
+		return fmt.Errorf("%s needs a queue; give it --workers", w.queueFlag())
 	case w.Groups == 0 && (w.IsQueue() || w.Backlog > 0):
 		return errors.New("--workers and --backlog need readers, and --groups is 0")
 	case w.Backlog > 0 && w.IsSearch():
