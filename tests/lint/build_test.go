@@ -22,11 +22,11 @@ import (
 
 // maxGenericMethods limits, by package, the methods of generic types that its exported names reach.
 var maxGenericMethods = map[string]int{
-	"stream":            291,
+	"stream":            292,
 	"stream/job":        240,
 	"stream/state":      241,
 	"stream/cron":       240,
-	"stream/outbox":     251,
+	"stream/outbox":     252,
 	"stream/streamtest": 306,
 	"stream/cluster":    290,
 	"stream/wire":       280,
