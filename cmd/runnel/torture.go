@@ -197,6 +197,9 @@ func (a *app) tryFaults(config torture.Config, f tortureFlags, command []string)
 	if config.Dependencies, err = parseDependencies(f.dependencies); err != nil {
 		return nil, err
 	}
+	if unknown := unknownPlaceholders(command[1:], config.Dependencies); len(unknown) > 0 {
+		a.out.Notef("the service gets %.40s as it stands, since no --dependency has that name", unknown[0])
+	}
 	config.Partitions = int(*f.partitions)
 	config.MaxRuns, config.Parallel = int(*f.maxRuns), int(*f.parallel)
 	if !f.secondInstance {

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -32,6 +34,15 @@ func dependencyPlaceholders(addrs map[string]string) (pairs []string) {
 		pairs = append(pairs, "{"+name+"}", addr, "{"+name+".host}", host, "{"+name+".port}", port)
 	}
 	return pairs
+}
+
+var placeholder = regexp.MustCompile(`\{[a-z][a-z0-9_.]*\}`)
+
+// unknownPlaceholders returns what looks like a placeholder in the service's arguments, but is none.
+func unknownPlaceholders(args []string, addrs map[string]string) []string {
+	known := append(dependencyPlaceholders(addrs), "{broker}", "{dir}")
+	found := placeholder.FindAllString(strings.Join(args, " "), -1)
+	return slices.DeleteFunc(found, func(text string) bool { return slices.Contains(known, text) })
 }
 
 func dependencyVariable(name string) string { return "RUNNEL_DEPENDENCY_" + strings.ToUpper(name) }

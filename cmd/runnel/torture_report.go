@@ -101,14 +101,20 @@ func recordsToJSON(records []stream.Record) (all []jsonRecord) {
 	return all
 }
 
-// replayCommand returns the command line args with --only for a fault.
+// replayCommand returns the command line args with --only for a fault. It leaves out --junit, whose report a replay would replace.
 func replayCommand(args []string, fault plan.Fault) string {
 	own := ownArgs(args)
 	only := []string{"--only", fault.String()}
 	if slices.ContainsFunc(own, func(arg string) bool { return arg == "--only" || strings.HasPrefix(arg, "--only=") }) {
 		only = nil
 	}
-	words := slices.Concat([]string{"runnel"}, own, only, args[len(own):])
+	words := []string{"runnel"}
+	for i, arg := range own {
+		if arg != "--junit" && !strings.HasPrefix(arg, "--junit=") && (i == 0 || own[i-1] != "--junit") {
+			words = append(words, arg)
+		}
+	}
+	words = slices.Concat(words, only, args[len(own):])
 	for i, word := range words {
 		words[i] = torture.ShellWord(word)
 	}

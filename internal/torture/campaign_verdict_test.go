@@ -269,6 +269,11 @@ func TestCauses(t *testing.T) {
 			},
 		},
 		{
+			name: "no group, and an ignored refusal", clean: func(c *verdict.Clean) { c.Commits = false }, output: "b", problem: verdict.Loses,
+			kind: plan.FinalRefusal, events: events{struck(produce("a", verdict.Refused)), produce("b", verdict.Succeeded)},
+			cause: "ignores the error",
+		},
+		{
 			name: "no group", clean: func(c *verdict.Clean) { c.Commits = false }, output: "b", problem: verdict.Loses, cause: "outside of Kafka",
 			events: events{fetch(), struck(produce("a", unanswered)), restart(), produce("b", ok)},
 		},
@@ -344,6 +349,10 @@ func TestVerdictsOnOrder(t *testing.T) {
 		{name: "a loss comes first", output: "k:b k:a", problem: verdict.Loses},
 		{name: "no requests", output: "k:b k:a k:b l:c d e", problem: verdict.Reorders},
 		{name: "a pool", events: events{struck(produce("k:b", ok)), produce("k:a", ok)}, cause: "pool of workers"},
+		{
+			name: "a retry after a final refusal, which no client makes", kind: plan.FinalRefusal, cause: "before it tried again",
+			events: events{struck(produce("k:a", verdict.Refused)), produce("k:b", ok), produce("k:a", ok)},
+		},
 		{
 			name: "a retry", cause: "not idempotent",
 			events: events{struck(produce("k:a", verdict.Refused)), produce("k:b", ok), produce("k:a", ok)},

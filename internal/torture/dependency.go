@@ -33,7 +33,8 @@ func (c *Config) checkDependencies() error {
 		}
 		if !isHostAndPort(c.Dependencies[name]) {
 			// The text is not shown, since a URL may have a password.
-			errs = append(errs, fmt.Errorf("%s needs a host and a port for %q, such as 127.0.0.1:5432, and no URL", setting, name))
+			errs = append(errs, fmt.Errorf("%s needs a host and a port for %q, such as 127.0.0.1:5432, with a port up to 65535 and no URL",
+				setting, name))
 		}
 	}
 	if c.IsVirtual && len(c.Dependencies) > 0 {

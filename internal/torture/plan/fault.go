@@ -146,6 +146,9 @@ func (f Fault) String() string {
 
 // ParseFault reads a text such as "stall:Produce:invoices:3" or "cut-answer:db:3".
 func ParseFault(text string) (Fault, error) {
+	if text == string(FirstStart) {
+		return FirstStartFault, nil
+	}
 	kind, rest, _ := strings.Cut(text, ":")
 	step := string(Exchange)
 	if !slices.Contains(exchangeKinds, Kind(kind)) {

@@ -32,6 +32,12 @@ func (q *inquiry) whyLost(record stream.Record) string {
 		return fmt.Sprintf("%s, but the service committed a transaction without it. Check the result of each write, and abort if one has "+
 			"failed.", describeFailure(sent))
 	}
+	hasRestarted := q.next(sent, func(e *Event) bool { return e.Instance > sent.Instance }) != nil
+	if !q.clean.Commits && sent.Outcome == Refused && !hasRestarted {
+		return fmt.Sprintf("%s, and the service has neither sent it again nor exited. So it ignores the error. Check the result of each "+
+			"write. If the service gives up such records on purpose, use %s.",
+			describeFailure(sent), q.rules.Spell(SettingWithout, q.Fault.InSeries()))
+	}
 	if !q.clean.Commits {
 		return "The service has not sent the record again, although it is not stored. It commits no offsets, so it may keep its position " +
 			"outside of Kafka, and move that position too early. " + q.outboxAdvice()
@@ -213,7 +219,7 @@ func (q *inquiry) whyCommittedTwice(first, last *Event) string {
 
 // whyCheckFails cannot know whether the check misses work or finds it twice. So it gives a cause only if the events leave one of the two.
 func (q *inquiry) whyCheckFails() string {
-	const onceAdvice = "Work that is done twice must have the effect of doing it once."
+	const onceAdvice = "Work that is done twice must have the effect of doing it once, as an upsert has."
 	changing := q.changing()
 	changes := int64(len(q.find(func(e *Event) bool { return e.Step == plan.Do && e.hasEffect() })))
 	isRedelivered := len(q.redeliveries()) > 0
@@ -236,7 +242,7 @@ func (q *inquiry) whyCheckFails() string {
 		}
 	case hasRestarted && isRedelivered && !hasCommitted:
 		return "The first instance had committed nothing, so all input was delivered again, and no commit came too early. " + onceAdvice +
-			" Work that was begun must not count as done."
+			" If work is missing instead, the service has skipped a record that it had only begun before the restart."
 	case hasRestarted && !isRedelivered:
 		if commit := q.commitOfAllFetched(q.struck); commit != nil {
 			q.name(commit)

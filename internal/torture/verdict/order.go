@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/torture/plan"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -96,6 +97,7 @@ func (q *inquiry) whyReordered(s *swap) string {
 	case q.redeliveryBetween(tried, late[0]) != nil:
 		return "The earlier record was not stored, but the service sent the later one all the same. The earlier one followed only when its " +
 			"input was delivered again. " + advice
+	case q.Fault.Kind == plan.FinalRefusal && tried == q.struck: // no client repeats that request, so the service has
 	case !slices.ContainsFunc([]*Event{tried, late[0]}, func(e *Event) bool { return e.Request.IsIdempotent }):
 		return "The producer repeated a request after a later one was stored, and it is not idempotent. Set enable.idempotence=true, " +
 			"or max.in.flight.requests.per.connection=1. A retry in the service itself has to hold back the later records of the key."
