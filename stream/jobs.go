@@ -228,7 +228,12 @@ type JobFilter struct {
 	// IDPrefix selects the jobs whose ID begins with it. There is no index for that, so the queue looks at each job that the
 	// other fields select.
 	IDPrefix string
+
+	places kafka.Places // see query.Filter
 }
+
+// PlacesOf returns the field of a filter that only the packages of this module may set.
+func (*jobsInside) PlacesOf(f *JobFilter) *kafka.Places { return &f.places }
 
 func (f *JobFilter) checkForChange() error {
 	isEmpty := len(f.States) == 0 && f.ID == "" && f.Key == nil && f.Topic == "" && f.Partition == nil && f.Offset == nil &&
@@ -242,7 +247,7 @@ func (f *JobFilter) checkForChange() error {
 func (f *JobFilter) toQueue() (query.Filter, error) {
 	out := query.Filter{
 		ID: f.ID, Key: f.Key, Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Error: f.Error,
-		ErrorKind: f.ErrorKind, Kind: f.Kind, IDPrefix: f.IDPrefix,
+		ErrorKind: f.ErrorKind, Kind: f.Kind, IDPrefix: f.IDPrefix, Places: f.places,
 	}
 	for _, state := range f.States {
 		if !state.isValid() {

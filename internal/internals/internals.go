@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -75,6 +76,9 @@ func ResolveOffset(
 ) (int64, error) {
 	return hidden.Of(&s).Resolve(committed, start, end, atTime)
 }
+
+// PlacesOf returns the field that narrows a filter to the jobs at some places. It is nil by default, and then selects all.
+func PlacesOf(f *stream.JobFilter) *kafka.Places { return hidden.Of(new(stream.Jobs)).PlacesOf(f) }
 
 // FamiliesOf returns a snapshot as named metrics. Every snapshot has the same families in the same order, some without samples.
 func FamiliesOf(m stream.Metrics) []backend.MetricFamily { return hidden.Of(&m).Families(m) }

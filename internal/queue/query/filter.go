@@ -24,6 +24,8 @@ type Filter struct {
 	Error     string // a part of the reason
 	ErrorKind string // see rules.KindOf
 	Kind      string // see kafka.HeaderKind
+	// Places, unless it is nil, leaves out the jobs at all other places. It is for changes, and does not apply to the history.
+	Places kafka.Places
 }
 
 // NarrowTo restricts the filter to those of these states that it already selects. It modifies and keeps the slice.

@@ -41,6 +41,20 @@ func (s *selector) isFull(selected []Job) bool {
 // appendSelected appends the selected jobs of a span in [from, to). It returns the offset at which to continue, which is below to if the
 // step is full. A job whose record is needed and cannot be read is selected, with that error.
 func (s *selector) appendSelected(selected []Job, span jobtable.Job, from, to int64) (_ []Job, next int64) {
+	if s.query.Places == nil {
+		return s.appendMatching(selected, span, from, to)
+	}
+	for _, r := range s.query.Places.Within(s.partition.TP, from, to) {
+		selected, next = s.appendMatching(selected, span, max(r.From, from), min(r.To, to))
+		if s.isFull(selected) {
+			return selected, next
+		}
+	}
+	return selected, to
+}
+
+// appendMatching is appendSelected without regard to Filter.Places.
+func (s *selector) appendMatching(selected []Job, span jobtable.Job, from, to int64) (_ []Job, next int64) {
 	p := s.partition
 	f := &s.query.Filter
 	end := to

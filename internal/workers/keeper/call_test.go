@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/lease"
@@ -51,6 +52,7 @@ func sampleCalls() []call {
 		States: []stream.JobState{stream.JobHeld}, ID: "id", Key: []byte{}, Topic: "t", Partition: new(int32(0)),
 		Offset: new(int64(2)), Error: "e", ErrorKind: "*", All: true, Kind: "k", IDPrefix: "p",
 	}
+	*internals.PlacesOf(&filter) = kafka.Places{{Topic: "t", Partition: 1}: {{From: 2, To: 4}}}
 	stats := stream.QueueStats{
 		Ready: 1, InWork: 2, Waiting: 3, Dead: 4, WaitingUntil: at, Oldest: 5, Scheduled: 6, NextDue: at.Add(1), Held: 7,
 		Overrunning: 8, Dying: 9,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -94,6 +95,20 @@ func (c *codec) filter(f *stream.JobFilter) {
 	c.text(&f.ErrorKind)
 	c.flag(&f.All)
 	c.text(&f.Kind)
+	c.places(internals.PlacesOf(f))
+}
+
+func (c *codec) places(places *kafka.Places) {
+	isSet := *places != nil
+	c.flag(&isSet)
+	if !isSet {
+		return
+	}
+	text := places.String()
+	c.text(&text)
+	if c.isReading {
+		c.require(places.UnmarshalText([]byte(text)) == nil)
+	}
 }
 
 func (c *codec) stats(s *stream.QueueStats) {
