@@ -212,6 +212,15 @@ func (b *browser) click(selector, text string) {
 	b.post("/element/"+b.element(selector, text)[elementKey]+"/click", object{})
 }
 
+func (b *browser) doubleClick(selector, text string) {
+	b.t.Helper()
+	down, up := object{"type": "pointerDown", "button": 0}, object{"type": "pointerUp", "button": 0}
+	b.post("/actions", object{"actions": []object{{
+		"type": "pointer", "id": "mouse", "parameters": object{"pointerType": "mouse"},
+		"actions": []object{{"type": "pointerMove", "origin": b.element(selector, text), "x": 0, "y": 0}, down, up, down, up},
+	}}})
+}
+
 // tap is click with a finger.
 func (b *browser) tap(selector, text string) {
 	b.t.Helper()

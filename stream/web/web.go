@@ -8,6 +8,10 @@
 // # Limits of the screens
 //
 //   - A screen shows the first 256 KiB of a record's value, and the first 4 KiB of a job's value.
+//   - A search drops the white space around a term. To keep that, put the term in double quotes.
+//   - A search for records lists them by time. A record that is older than one before it in its partition may come out of order.
+//   - A question counts jobs for at most 5 s, and holds at most 512 KiB of their offsets. Beyond that, a change applies to all matches.
+//   - Each handler remembers its last 1000 changes, and drops a form that it gets again.
 //   - A job's exact id is found at once. To match a prefix or a key, the search reads all jobs, for at most Options.SearchTime.
 //   - A screen reads at most 256 related jobs, so in a larger tree the sentence on what a job waits for may miss a failure.
 //   - The page reads the last commit of each shard that the program has no copy of. It cannot tell whether such a shard is stuck, so

@@ -35,6 +35,11 @@ func TestBrowser(t *testing.T) {
 		{"FollowsTheTail", followsTheTail},
 		{"ChangesJobs", changesJobs},
 		{"RepairsAWorkflow", repairsAWorkflow},
+		{"DoesWhatWasConfirmed", func(s *scene) { doesWhatWasConfirmed(s, s.engine) }},
+		{"DoesWhatWasConfirmedOnAServer", func(s *scene) { doesWhatWasConfirmed(s, s.connect()) }},
+		{"KeepsNoticesTrue", func(s *scene) { keepsNoticesTrue(s, s.engine) }},
+		{"KeepsNoticesTrueOnAServer", func(s *scene) { keepsNoticesTrue(s, s.connect()) }},
+		{"ContinuesASearch", continuesASearch},
 		{"WorksUnderAPrefix", worksUnderAPrefix},
 		{"WorksWithAPassword", worksWithAPassword},
 		{"ShowsMarkupAsText", showsMarkupAsText},
@@ -226,7 +231,7 @@ func changesJobs(s *scene) {
 	s.follow("#errors li:first-child a", "Run now")
 	kit.Eq(s.t, "jobs that ran before the answer", len(handled), 0)
 	s.follow("form button", "Run 2 jobs now")
-	s.see("#outcome", "2 jobs can run now.")
+	s.see("#outcome", "Queued 2 jobs to run.")
 	ran := map[string]bool{kit.Receive(s.t, hangLimit, "a job", handled): true, kit.Receive(s.t, hangLimit, "another job", handled): true}
 	kit.Eq(s.t, "jobs that ran", ran, map[string]bool{"ann": true, "bob": true})
 

@@ -15,29 +15,25 @@ import (
 	"github.com/runnelmq/runnel/stream/web"
 )
 
-// A confirmed change runs to its end, whether the tab closes before its first job or after it.
+// A confirmed change runs to its end, even if the tab closes before its first job.
 func TestChangeOutlastsItsTab(t *testing.T) {
-	for _, closesAfter := range []int64{0, 1} {
-		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-			streamtest.CreateTopic(t, eng, "t", 1)
-			streamtest.ProduceRecords(t, eng, "t", slices.Repeat([]stream.Record{{Key: []byte("k")}}, 4)...)
-			killJobs(t, eng, "q", "t")
-			ctx, closeTab := context.WithCancel(t.Context())
-			defer closeTab()
-			// With a hidden key among the jobs, the page changes them one by one, and calls Hide before each.
-			h := localPage(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
-				if eng.Metrics().Queues["q"].Cancelled >= closesAfter {
-					closeTab()
-				}
-				if r.Offset == 3 {
-					r.Key = nil
-				}
-			}})
-			serve(t, h, request(ctx, http.MethodPost, "?queue=q&change=cancel&key=k"))
-			kit.Eq(t, "the tab has closed", ctx.Err() != nil, true)
-			kit.Eq(t, "jobs", listJobs(t, eng, "q"), []string{"3 ready"})
-		})
-	}
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "t", 1)
+		streamtest.ProduceRecords(t, eng, "t", slices.Repeat([]stream.Record{{Key: []byte("k")}}, 4)...)
+		killJobs(t, eng, "q", "t")
+		ctx, closeTab := context.WithCancel(t.Context())
+		defer closeTab()
+		// The page calls Hide for each job, to leave out those with a hidden key.
+		h := localPage(eng, &web.Options{AllowChanges: true, Hide: func(r *stream.Record) {
+			closeTab()
+			if r.Offset == 3 {
+				r.Key = nil
+			}
+		}})
+		serve(t, h, request(ctx, http.MethodPost, "?queue=q&change=cancel&key=k"))
+		kit.Eq(t, "the tab has closed", ctx.Err() != nil, true)
+		kit.Eq(t, "jobs", listJobs(t, eng, "q"), []string{"3 ready"})
+	})
 }
 
 // A change that fails says so, in its answer and to the logger.

@@ -77,7 +77,7 @@ func TestWorkflowAndHistory(t *testing.T) {
 
 		finished := collect(t, h, "?queue=q&state=finished", results)
 		kit.Eq(t, "results", []any{len(finished), finished[0], finished[57]}, []any{58, `"59 x"`, `"0 x"`})
-		shows(t, get(t, h, "?queue=q&state=finished"), ">succeeded<", "took 59ms", `name="state" value="finished"`)
+		shows(t, get(t, h, "?queue=q&state=finished"), ">succeeded<", "took 59ms", `value="finished" selected`)
 		shows(t, get(t, h, "?queue=q&job=q&partition=0&offset=4"), ">succeeded<", "Result", `"3 x"`, "Last attempt")
 
 		shows(t, get(t, h, "?queue=q&search=jobs&kind=photo"), "Found 2 jobs.")

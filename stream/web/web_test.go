@@ -19,12 +19,11 @@ import (
 	"github.com/runnelmq/runnel/stream/web"
 )
 
-// requireLinksWork crawls. Only the links from a record to its neighbours may lead to nothing.
+// requireLinksWork crawls, and requires that each link leads to something.
 func requireLinksWork(t *testing.T, h http.Handler, more ...string) {
 	t.Helper()
 	for address, w := range crawl(t, h, more...) {
-		isNeighbour := strings.Contains(address, "previous=") || strings.Contains(w.Body.String(), "no record at or after")
-		if w.Code >= 400 && (!isNeighbour || w.Code != http.StatusNotFound) {
+		if w.Code >= 400 {
 			t.Errorf("%s: status %d, %q", address, w.Code, find(titles, w.Body.String()))
 		}
 		page := w.Body.String()
@@ -73,7 +72,7 @@ func TestEmptyAndClosedEngine(t *testing.T) {
 		streamtest.CreateTopic(t, eng, "t", 2)
 		killJobs(t, eng, "q", "t")
 		requireLinksWork(t, h)
-		for _, address := range []string{"?topic=x", "?group=x", "?queue=x", "?topic=t&partition=0&offset=0"} {
+		for _, address := range []string{"?topic=x", "?group=x", "?queue=x", "?topic=t&partition=2&offset=0"} {
 			kit.Eq(t, address, serve(t, h, request(t.Context(), http.MethodGet, address)).Code, http.StatusNotFound)
 		}
 		kit.Check(t, eng.Close())
@@ -137,6 +136,39 @@ func TestGapsAndAbortedRecords(t *testing.T) {
 		shows(t, get(t, h, "?topic=t&partition=0&previous=42"), "Offset 40")
 		shows(t, get(t, h, "?topic=t&partition=0&previous=30"), "Offset 1<")
 		kit.Eq(t, "warning", strings.Contains(get(t, h, record+"42"), "aborted"), false)
+	})
+}
+
+// A link to an offset without a record leads to the nearest record, or else to the empty partition.
+func TestLinksBeyondTheRecords(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "t", 1)
+		streamtest.Produce(t, eng, "t", numbered(4)...)
+		deleteBefore := func(offset int64) {
+			kit.Check(t, eng.Admin().DeleteRecords(t.Context(), map[stream.TopicPartition]int64{{Topic: "t"}: offset}))
+		}
+		deleteBefore(2)
+		h := localPage(eng, nil)
+		const partition = "?topic=t&partition=0"
+		next := find(nextLinks, get(t, h, partition+"&offset=3&as=hex"))[0]
+		shows(t, get(t, h, next), "Offset 3", "this is the last one", `class="hex"`)
+		shows(t, get(t, h, partition+"&offset=99"), "Offset 3", "this is the last one")
+		shows(t, get(t, h, partition+"&previous=2"), "Offset 2", "this is the first one")
+		shows(t, get(t, h, partition+"&offset=0"), "Offset 2", "has been removed")
+		deleteBefore(4)
+		kit.Eq(t, "without records", serve(t, h, request(t.Context(), http.MethodGet, next)).Header().Get("Location"), partition)
+	})
+}
+
+// A queue or a group can outlast the topic that it links to.
+func TestLinksAfterATopicIsDeleted(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		streamtest.CreateTopic(t, eng, "t", 1)
+		streamtest.Produce(t, eng, "t", numbered(3)...)
+		killJobs(t, eng, "q", "t", "failed")
+		joinGroup(t, eng, "g", "", "t")
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "t"))
+		requireLinksWork(t, localPage(eng, &web.Options{AllowChanges: true}))
 	})
 }
 
@@ -210,26 +242,6 @@ func TestChangesHitTheirSelection(t *testing.T) {
 	}
 }
 
-// A change that would hit many more jobs than its question has said asks again, and only once.
-func TestChangeAsksAgainAfterABurst(t *testing.T) {
-	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		streamtest.CreateTopic(t, eng, "t", 1)
-		streamtest.Produce(t, eng, "t", numbered(3)...)
-		killJobs(t, eng, "q", "t")
-		h := localPage(eng, &web.Options{AllowChanges: true})
-		confirmAfterBurst := func(question string) string {
-			streamtest.Produce(t, eng, "t", numbered(20)...)
-			w := serve(t, h, request(t.Context(), http.MethodPost, find(forms, question)[0]))
-			return get(t, h, w.Header().Get("Location"))
-		}
-
-		second := confirmAfterBurst(get(t, h, "?queue=q&state=ready&change=cancel"))
-		shows(t, second, "Cancel 23 jobs?", "all that match by then")
-		kit.Eq(t, "jobs", len(listJobs(t, eng, "q")), 23)
-		shows(t, confirmAfterBurst(second), "Cancelled 43 jobs.")
-	})
-}
-
 // Charts begin with the first visit and forget what is older than five minutes.
 func TestChartsAndRefresh(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
@@ -263,10 +275,10 @@ func FuzzQuery(f *testing.F) {
 	}
 	names := strings.Fields("list filter topic partition offset previous next before page members as search text key " +
 		"since from group queue state id error change done jobs asset job name message undo find schedule scheduler " +
-		"processor table kind records skip load")
+		"processor table kind records skip load error-text back asked")
 	values := []string{
 		odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`,
-		"9223372036854775807,16,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",
+		"9223372036854775807,16,-1,9223372036854775807,-1", "0,1,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",
 	}
 	for i, base := range bases {
 		for j, name := range names {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -40,6 +41,10 @@ type JobRequest struct {
 	ErrorKind Text              `json:"error_kind,omitzero"`
 	Kind      Text              `json:"kind,omitzero"`
 	All       bool              `json:"all,omitzero"`
+	// Places, unless it is nil, leaves out all other jobs. With the Places of a plan, a change hits only jobs that the plan has counted.
+	Places kafka.Places `json:"places,omitzero"`
+	// Itemizes asks a plan for its Places and ByState.
+	Itemizes bool `json:"itemizes,omitzero"`
 	// Limit is the most jobs that ListJobs sends; nil: all.
 	Limit *int64 `json:"limit,omitzero"`
 	// Due is the time for RescheduleJobs, in ms since 1970.
@@ -47,11 +52,13 @@ type JobRequest struct {
 }
 
 func (req JobRequest) filter() stream.JobFilter {
-	return stream.JobFilter{
+	filter := stream.JobFilter{
 		States: req.States, ID: string(req.ID), Key: req.Key, Topic: req.Topic, Partition: req.Partition,
 		Offset: req.Offset, Error: string(req.Error), ErrorKind: string(req.ErrorKind), Kind: string(req.Kind),
 		All: req.All,
 	}
+	*internals.PlacesOf(&filter) = req.Places
+	return filter
 }
 
 // jobs returns the queue's jobs. It refuses a topic that the queue does not read, since that would look like a topic without jobs.
@@ -187,6 +194,12 @@ type JobsChanged struct {
 	HeldUndos int `json:"held_undos,omitzero"`
 	// OpenUndos counts the open undos that CancelJobs leaves out.
 	OpenUndos int `json:"open_undos,omitzero"`
+	// Warnings are sentences on what a repair of one of these jobs would warn of. They are sent as notes too, and contain no job ids.
+	Warnings []string `json:"warnings,omitzero"`
+
+	// These are set with JobRequest.Itemizes. They have the jobs on which the change has a lasting effect.
+	Places  kafka.Places            `json:"places,omitzero"`
+	ByState map[stream.JobState]int `json:"by_state,omitzero"`
 }
 
 // jobChange is something that can be done to jobs.
@@ -243,7 +256,11 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	var failed failures
 	byState := map[stream.JobState]int{}
 	mayGiveWay := false
-	passedSteps := 0
+	var risks changeRisks
+	if req.Itemizes {
+		sums.Places = kafka.Places{}
+		sums.ByState = byState
+	}
 	for job, err := range jobs.List(ctx, f) {
 		if err != nil {
 			failed.add(err)
@@ -268,10 +285,11 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 			sums.StillWaiting++
 		} else {
 			byState[job.State]++
+			if req.Itemizes {
+				sums.Places.Add(placeOf(&job).TopicPartition, job.Offset)
+			}
 		}
-		if c.revives && new(jobOf(&job)).needsStepRetry() {
-			passedSteps++
-		}
+		risks.add(c, &job, b.now())
 		mayGiveWay = mayGiveWay || (job.State == stream.JobDead && job.ID != "" && job.HasNotes)
 		sums.Jobs++
 		o.Progress(Progress{What: "jobs", Done: int64(sums.Jobs)})
@@ -285,8 +303,9 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 	if len(counts) > 0 && ctx.Err() == nil {
 		o.Notef(c.note, kafka.Printable(string(req.Group)), english.WordSeries(counts, "and"))
 	}
-	if passedSteps > 0 {
-		o.Notef("%s had continued after the step that it died of, which does not run again; use retry-step for such a job", count(passedSteps, "dead job"))
+	sums.Warnings = risks.warnings(ctx, b, req.Group)
+	for _, warning := range sums.Warnings {
+		o.Notef("%s", warning)
 	}
 	if sums.Repeats > 0 {
 		o.Notef("this leaves out %s whose work a later job of the same id has done; cancel such a job, or select it by its offset",

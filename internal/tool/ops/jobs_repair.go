@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -64,6 +65,8 @@ type RepairRequest struct {
 	SkipsUndo bool  `json:"skips_undo,omitzero"`
 	// DropsSignals makes a rewind also remove the signals that the dropped calls have received.
 	DropsSignals bool `json:"drops_signals,omitzero"`
+	// Confirmed, if it is set, is the Digest of a plan. The repair is refused with OtherEffects if its effects are no longer those.
+	Confirmed string `json:"confirmed,omitzero"`
 }
 
 // Repaired is the result of RepairJob and PlanRepairJob.
@@ -82,6 +85,14 @@ type Repaired struct {
 	HasSignals bool `json:"has_signals,omitzero"`
 	Executed   bool `json:"executed"`
 }
+
+// Digest returns a short text that changes with the effects.
+func (r *Repaired) Digest() string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", r.Effects)))
+}
+
+// OtherEffects is the Reason for a repair that would not do what has been confirmed.
+const OtherEffects = "the job has moved on, so the change would now have other effects"
 
 // repair is one requested repair. It has a method for each action, which checks that the action is possible, describes its effects,
 // and returns the function that applies it.
@@ -154,6 +165,9 @@ func repairJob(ctx context.Context, b backendClient, req RepairRequest, out Out[
 	result, apply, err := prepareRepair(ctx, b, req)
 	if err != nil {
 		return err
+	}
+	if req.Confirmed != "" && req.Confirmed != result.Digest() {
+		return refusal(OtherEffects)
 	}
 	if result.Jobs, err = apply(ctx); err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -16,9 +15,9 @@ import (
 
 // Search finds records of a topic. Like Consume, it reports damage in a note, continues after it, and returns it as its error at the end.
 //
-// A search has limits, so its order matters: the wanted record is usually recent, and may be in any partition. The search therefore
-// goes through all partitions in stages of time, each four times as long as the previous stage. A stage is the offsets between the
-// first records at two times, so each record is in exactly one stage, whatever its timestamp.
+// It sends the records of all partitions in the order of time. To do so without a cursor for each partition, it goes through slices of
+// time, each narrow enough to be sorted in memory. A slice is the offsets between the first records at two times, so each record is in
+// exactly one slice, whatever its timestamp. A record that is older than one before it in its partition may thus come out of order.
 var Search = define("search", ReadLogs, search)
 
 // SearchRequest selects the records that match all its fields.
@@ -45,10 +44,11 @@ type SearchRequest struct {
 
 // SearchCursor is how far a search has come.
 type SearchCursor struct {
-	Anchor    int64 `json:"anchor"` // the time from which stages count, in ms since 1970
-	Stage     int   `json:"stage"`
+	Edge  int64 `json:"edge"`  // the time at which the next slice begins, in ms since 1970
+	Width int64 `json:"width"` // of that slice, in ms
+	// If a part of that slice has been searched, the rest begins here. Otherwise Offset is -1.
 	Partition int32 `json:"partition"`
-	Offset    int64 `json:"offset"` // the edge of what is left of this stage and partition; -1: all is left
+	Offset    int64 `json:"offset"`
 	Passed    int64 `json:"passed"` // offsets
 }
 
@@ -71,8 +71,11 @@ const (
 	TimeLimit   SearchLimit = "time"
 )
 
-// lastStage reaches to the start or end of the log. The earlier stages cover 34 years.
-const lastStage = 16
+// endOfTime is later than any record, in ms since 1970. Four times as much still fits into an int64.
+const endOfTime = 1 << 60
+
+// firstWidth is the width of the slice at the time from which a search sets out, in ms.
+const firstWidth = 1000
 
 // A search reads a log in pieces of about pieceBytes, and adapts the number of offsets in a piece to that size. Pieces let it search
 // backwards, and it checks its limits and reports progress between them.
@@ -92,9 +95,11 @@ type searcher struct {
 	reader  *topicReader
 	matcher recordMatcher
 
+	topic    *broker.Topic
 	cursor   SearchCursor
 	step     SearchStep
 	piece    int64 // offsets
+	sortable int64 // the most offsets of a slice that has to be sorted
 	found    int
 	hasMoved bool
 	deadline time.Time
@@ -113,14 +118,30 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 	defer reader.close(ctx)
 
 	s := searcher{req: req, out: out, reader: reader, matcher: newRecordMatcher(req), piece: firstPiece}
-	s.cursor = SearchCursor{Anchor: *cmp.Or(req.Since, new(internals.Broker(e).NowMillis())), Offset: -1}
-	if req.From != nil {
-		s.cursor = *req.From
+	s.deadline = time.Now().Add(req.MaxTime)
+	s.lastSent = time.Now()
+	if s.topic, err = internals.Broker(e).Catalog.Topic(req.Topic); err != nil {
+		return err
 	}
-	if s.cursor.Stage < 0 || s.cursor.Stage > lastStage {
-		return fmt.Errorf("%w: a search has no stage %d", stream.ErrInvalidConfig, s.cursor.Stage)
+	left, err := s.spans(ctx)
+	if err != nil {
+		return err
 	}
-	if err := s.run(ctx, internals.Broker(e).Catalog); err != nil && err != errLimit {
+
+	// Going back, the first slice has the records that are dated in the future.
+	anchor := min(max(*cmp.Or(req.Since, new(internals.Broker(e).NowMillis())), 0), endOfTime)
+	s.cursor = SearchCursor{Edge: endOfTime, Width: endOfTime - anchor, Offset: -1}
+	if s.goesForward() {
+		s.cursor = SearchCursor{Edge: anchor, Width: firstWidth, Offset: -1}
+	}
+	if from := req.From; from != nil {
+		if from.Edge < 0 || from.Edge > endOfTime || from.Width < 1 || from.Width > endOfTime {
+			return fmt.Errorf("%w: a search cannot continue at the time %d, for %d ms", stream.ErrInvalidConfig, from.Edge, from.Width)
+		}
+		s.cursor = *from
+		left = s.without(left, s.upTo(left, from.Edge))
+	}
+	if err := s.run(ctx, left, anchor); err != nil && err != errLimit {
 		return err
 	}
 	return cmp.Or(s.send(s.step.Limit == ""), reader.failed.err())
@@ -128,52 +149,22 @@ func search(ctx context.Context, e *stream.Engine, req SearchRequest, out Out[Se
 
 func (s *searcher) goesForward() bool { return s.req.Since != nil }
 
-func (s *searcher) run(ctx context.Context, catalog *broker.Catalog) error {
-	s.deadline = time.Now().Add(s.req.MaxTime)
-	s.lastSent = time.Now()
-	t, err := catalog.Topic(s.req.Topic)
+// spans returns the offsets that the request selects, without empty spans.
+func (s *searcher) spans(ctx context.Context) ([]span, error) {
+	ps, err := s.reader.partitions(s.topic)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	ps, err := s.reader.partitions(t)
-	if err != nil {
-		return err
-	}
-	// left has the offsets of each partition that remain to be searched. Each stage takes its part from one end.
-	left, err := s.reader.spans(ctx, ps)
-	if err != nil {
-		return err
-	}
-	for i := range left {
-		if at := s.req.Offset; at != nil {
-			left[i].from = max(left[i].from, *at)
-			left[i].to = min(left[i].to-1, *at) + 1
-		}
-		s.step.Offsets += max(left[i].to-left[i].from, 0)
-	}
-
-	begin := s.cursor
-	for stage := max(begin.Stage-1, 0); stage <= lastStage; stage++ {
-		for i := range left {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			n := left[i].tp.Partition
-			part := s.takeStage(t.Partition(n), &left[i], stage)
-			order := cmp.Or(cmp.Compare(stage, begin.Stage), cmp.Compare(n, begin.Partition))
-			if order == 0 && begin.Offset >= 0 {
-				part, _ = s.cut(part, begin.Offset)
-			}
-			if order < 0 || (part.from >= part.to && left[i].from >= left[i].to) {
-				continue
-			}
-			s.cursor.Stage, s.cursor.Partition = stage, n
-			if err := s.scanPart(ctx, part); err != nil {
-				return err
-			}
+	spans, err := s.reader.spans(ctx, ps)
+	if at := s.req.Offset; at != nil {
+		for i := range spans {
+			spans[i].from = max(spans[i].from, *at)
+			spans[i].to = min(spans[i].to-1, *at) + 1
 		}
 	}
-	return nil
+	spans = slices.DeleteFunc(spans, span.isEmpty)
+	s.step.Offsets = offsetsIn(spans)
+	return spans, err
 }
 
 // cut splits a span at an offset into the part that the search reaches later and the part that it reaches first.
@@ -186,25 +177,7 @@ func (s *searcher) cut(whole span, at int64) (later, first span) {
 	return lower, upper
 }
 
-// takeStage removes the offsets up to the end of a stage from left, and returns them.
-func (s *searcher) takeStage(p *broker.Partition, left *span, stage int) (part span) {
-	edge, distance := int64(math.MinInt64), -time.Second.Milliseconds()<<(2*stage)
-	if s.goesForward() {
-		edge, distance = math.MaxInt64, -distance
-	}
-	if stage < lastStage && left.from < left.to {
-		// After an error this stage takes the rest, and reading it reports the cause.
-		at, err := resolveOffset(p, stream.ToTime(time.UnixMilli(max(s.cursor.Anchor+distance, 0))))
-		if err == nil {
-			edge = at
-		}
-	}
-	*left, part = s.cut(*left, edge)
-	return part
-}
-
-// scanPart searches one partition's part of a stage, piece by piece. It checks the limits even for an empty part, since finding that
-// part took time too.
+// scanPart searches one partition's part of a slice, piece by piece.
 func (s *searcher) scanPart(ctx context.Context, part span) error {
 	for {
 		edge := part.to - s.piece
@@ -213,13 +186,8 @@ func (s *searcher) scanPart(ctx context.Context, part span) error {
 			edge = part.from + s.piece
 			s.cursor.Offset = part.from
 		}
-		if err := s.checkLimits(); err != nil {
+		if err := s.report(); err != nil {
 			return err
-		}
-		if len(s.step.Records) > 0 || time.Since(s.lastSent) >= progressInterval {
-			if err := s.send(false); err != nil {
-				return err
-			}
 		}
 
 		_, piece := s.cut(part, edge)
@@ -277,6 +245,17 @@ func (s *searcher) scanPiece(ctx context.Context, piece span) (reached int64, _ 
 	s.found += len(matches)
 	s.step.Records = append(s.step.Records, matches...)
 	return reached, nil
+}
+
+// report checks the limits, and sends a step if one is due. The cursor must be just behind the records that have been found.
+func (s *searcher) report() error {
+	if err := s.checkLimits(); err != nil {
+		return err
+	}
+	if len(s.step.Records) > 0 || time.Since(s.lastSent) >= progressInterval {
+		return s.send(false)
+	}
+	return nil
 }
 
 // checkLimits returns errLimit once the search has moved and has reached a limit.

@@ -122,6 +122,32 @@ func searchInSteps(t *testing.T, target *Target, req SearchRequest, random *rand
 	return nil
 }
 
+// Partitions with bursts and gaps of all lengths, up to the future, come out as one list by time.
+func TestSearchKeepsTheOrderOfTime(t *testing.T) {
+	random := kit.Rand(t)
+	for range kit.Rounds(4, 100) {
+		streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+			streamtest.CreateTopic(t, e, "t", searchedPartitions)
+			p := kit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+			at := time.Now().Add(-time.Duration(random.IntN(60)) * time.Hour)
+			began := at.UnixMilli()
+			var want []string
+			for range 200 {
+				at = at.Add(time.Duration(1+random.Int64N(1<<random.IntN(24))) * time.Millisecond)
+				r := &stream.Record{Topic: "t", Partition: random.Int32N(searchedPartitions), Timestamp: at, Value: []byte("value")}
+				stored := kit.Must(p.ProduceSync(t.Context(), r))(t)
+				want = append(want, fmt.Sprint(stored.Partition, "@", stored.Offset))
+			}
+			target := InProgram(e, new(noteList))
+			req := SearchRequest{Topic: "t", Since: &began, MaxRecords: 1 + random.IntN(150), MaxBytes: 1 << random.IntN(20), MaxTime: time.Hour}
+			kit.Eq(t, "forward", searchInSteps(t, target, req, random), want)
+			req.Since = nil
+			slices.Reverse(want)
+			kit.Eq(t, "back", searchInSteps(t, target, req, random), want)
+		})
+	}
+}
+
 // A search finds each matching record once, whatever its limits, and from whichever step it is continued.
 func TestSearchAsAModel(t *testing.T) {
 	random := kit.Rand(t)

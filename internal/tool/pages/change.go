@@ -1,7 +1,6 @@
 package pages
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,52 +23,65 @@ func (v *visit) actions(state stream.JobState, suffix, selection string) (action
 	if !v.site.config.AllowChanges || state == stream.JobFinished {
 		return nil
 	}
+	selection += v.wayBack()
 	if state == stream.JobScheduled || state == stream.JobRetrying || state == stream.JobDead {
 		actions = append(actions, action{"Run" + suffix + " now", selection + "&change=run"})
 	}
 	return append(actions, action{"Cancel" + suffix, selection + "&change=cancel"})
 }
 
-// jobChanges are the changes that select jobs, by the value of the parameter change.
-var jobChanges = map[string]struct {
+// jobChange is a change that selects jobs.
+type jobChange struct {
 	plan, apply      ops.Op[ops.JobRequest, ops.JobsChanged]
 	question, sequel string
 	outcome          string
-}{
+	shortfall        string // why it has changed fewer jobs than its question has said
+}
+
+// jobChanges has them by the value of the parameter change.
+var jobChanges = map[string]jobChange{
 	"run": {
 		ops.PlanRunJobsNow, ops.RunJobsNow, "Run %s now",
-		"They start as soon as a worker is free. Dead jobs begin again with their first attempt.", "%s can run now.",
+		"They start as soon as a worker is free. Dead jobs begin again with their first attempt.", "Queued %s to run.",
+		"A job is left out if it has moved on since the question, or gives way to another job of its id.",
 	},
 	"cancel": {
 		ops.PlanCancelJobs, ops.CancelJobs, "Cancel %s",
 		"They never run again, and running handlers are interrupted. Their undos run, and their children keep running.", "Cancelled %s.",
+		"A job is left out if it has moved on since the question.",
 	},
+}
+
+// jobFilters are the parameters that select jobs, with their labels.
+var jobFilters = []struct{ parameter, label string }{
+	{"state", "state"}, {"id", "id"}, {"key", "key"}, {"kind", "kind"}, {"error-text", "error contains"}, {"error", "error"},
+	{"topic", "topic"}, {"partition", "partition"}, {"offset", "offset"},
 }
 
 // jobSelection returns the request for the jobs that the parameters select, and the same selection as terms to show.
 func (v *visit) jobSelection() (request ops.JobRequest, terms []setting) {
 	request = ops.JobRequest{
-		Group: ops.Text(v.name("queue")), ID: ops.Text(v.name("id")), Topic: v.query.Get("topic"),
-		Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"), ErrorKind: ops.Text(v.name("error")),
-		Kind: ops.Text(v.name("kind")),
+		Group: ops.Text(v.name("queue")), ID: ops.Text(v.term("id")), Topic: v.term("topic"),
+		Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"), Error: ops.Text(v.term("error-text")),
+		ErrorKind: ops.Text(v.term("error")), Kind: ops.Text(v.term("kind")),
 	}
-	if key := v.name("key"); key != "" {
+	if key := v.term("key"); key != "" {
 		request.Key = []byte(key)
 	}
 	if state := v.state(); state != 0 {
 		request.States = []stream.JobState{state}
 	}
-	for _, parameter := range []string{"state", "id", "key", "kind", "error", "topic", "partition", "offset"} {
-		value := v.query.Get(parameter)
-		if parameter == "state" && len(request.States) > 0 {
+	for _, filter := range jobFilters {
+		value := v.typedTerm(filter.parameter)
+		if filter.parameter == "state" && len(request.States) > 0 {
 			value = ops.StateWord(request.States[0])
 		}
 		if value != "" {
-			terms = append(terms, setting{parameter, value})
+			terms = append(terms, setting{filter.label, value})
 		}
 	}
 	if len(terms) == 0 {
-		v.refuse("no jobs are selected: give an id, a key or a kind")
+		v.refuse("no jobs are selected: give an id, a key, a kind, the text of an error or a state")
 	}
 	return request, terms
 }
@@ -78,7 +90,9 @@ type confirmScreen struct {
 	frame
 	Queue         string
 	Sequel        string
+	Warnings      []string
 	Terms         []setting
+	Hidden        []setting // fields of the form
 	Address, Back string
 	IsDestructive bool
 	IsPointless   bool
@@ -86,7 +100,8 @@ type confirmScreen struct {
 
 func (v *visit) confirmChange() error {
 	queue := v.query.Get("queue")
-	s := &confirmScreen{frame: frame{Section: "queues"}, Queue: queue, Address: v.here(), Back: v.queueAddress()}
+	s := &confirmScreen{frame: frame{Section: "queues"}, Queue: queue, Address: v.here(), Back: v.listOfButton()}
+	s.Hidden = []setting{tokenField()}
 	var err error
 	switch change := v.query.Get("change"); change {
 	case "pause", "resume":
@@ -98,10 +113,6 @@ func (v *visit) confirmChange() error {
 		return err
 	}
 	return v.render(http.StatusOK, "confirm", s)
-}
-
-func (v *visit) queueAddress() string {
-	return link("queue", v.query.Get("queue"), "state", v.query.Get("state"))
 }
 
 func (v *visit) describePause(s *confirmScreen, pause bool) error {
@@ -124,6 +135,11 @@ func (v *visit) describePause(s *confirmScreen, pause bool) error {
 // countingTime limits how long a question waits for the count of the selected jobs, which may be millions.
 const countingTime = 5 * time.Second
 
+// longestPlaces limits the list of jobs in a question's form, in bytes. By default, nginx refuses a form of over 1 MiB.
+const longestPlaces = 512 << 10
+
+// describeJobChange counts the selected jobs, and puts their places into the form. So the change hits no job that has come to match since,
+// and any instance of the page can take the answer.
 func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	change, ok := jobChanges[name]
 	if !ok {
@@ -134,21 +150,18 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		return v.invalid
 	}
 
+	request.Itemizes = true
 	sums, isExact, err := v.countJobs(change.plan, request)
 	if err != nil {
 		return err
 	}
 	planned := sums.Jobs
 	jobs := formatCount(planned, "job")
-	switch {
-	case !isExact:
+	if places := sums.Places.String(); isExact && len(places) <= longestPlaces {
+		s.Hidden = append(s.Hidden, setting{"places", places}, setting{"asked", formatInt(planned)})
+	} else {
 		jobs = "about " + jobs + " or more"
-		v.Notef("not all jobs could be counted, and the change applies to all that match")
-	case v.query.Has("grown"):
-		v.Notef("nothing has changed yet, because more jobs match than a moment ago. " +
-			"If you confirm now, the change applies to all that match by then")
-	default:
-		s.Address = v.here("asked", formatInt(planned))
+		v.Notef("not all jobs could be counted one by one, so the change applies to all that match when you confirm it")
 	}
 	s.Title = fmt.Sprintf(change.question, jobs)
 	s.Sequel, s.Terms = change.sequel, terms
@@ -161,6 +174,8 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	}
 	if sums.MayRunUndos {
 		s.Sequel += " A dead job that is replaced by a later job with its id is finished instead, and its undos may run."
+	} else if name == "run" && sums.ByState[stream.JobDead] > 0 {
+		s.Sequel += " A dead job that is replaced by a later job with its id is finished instead."
 	}
 	if sums.HeldUndos > 0 {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Run such a job by itself, or by its error.",
@@ -174,8 +189,25 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Cancel such a job by itself, or by its kind.",
 			english.Plural(sums.OpenUndos, "open undo", "open undos"))
 	}
+	for _, warning := range sums.Warnings {
+		s.Warnings = append(s.Warnings, capitalized(warning)+".")
+	}
+	if len(request.States) == 0 && len(sums.ByState) > 0 {
+		s.Terms = append(s.Terms, setting{"states", formatStates(sums.ByState)})
+	}
 	s.IsDestructive = name == "cancel"
 	return nil
+}
+
+// formatStates returns a text such as "5 waiting and 1 dead".
+func formatStates(jobs map[stream.JobState]int) string {
+	var counts []string
+	for _, j := range jobStates {
+		if jobs[j.state] > 0 {
+			counts = append(counts, formatNumber(int64(jobs[j.state]))+" "+ops.StateWord(j.state))
+		}
+	}
+	return english.WordSeries(counts, "and")
 }
 
 // countJobs returns how many jobs a change would hit, or an estimate if they are too many or some are damaged.
@@ -209,29 +241,6 @@ func (v *visit) counted() int64 {
 	return v.progress.Done
 }
 
-// hasGrown reports whether a change would now hit over a tenth more jobs than its question has said.
-func (v *visit) hasGrown() (bool, error) {
-	change, selectsJobs := jobChanges[v.query.Get("change")]
-	asked := number[int64](v, "asked")
-	if !selectsJobs || asked == nil {
-		return false, v.invalid
-	}
-	request, _ := v.jobSelection()
-	if v.invalid != nil {
-		return false, v.invalid
-	}
-	sums, isExact, err := v.countJobs(change.plan, request)
-	return !isExact || int64(sums.Jobs)-*asked > *asked/10, err
-}
-
-// redirect redirects the browser to an address that is only a query. http.Redirect would put the path before the query, and that path
-// may lack a prefix that only the browser knows.
-func (v *visit) redirect(address string) {
-	v.writer.Header().Set("Location", address)
-	v.writer.WriteHeader(http.StatusSeeOther)
-	v.hasAnswered = true
-}
-
 const errUnknownChange = inputError("the changes are run, cancel, pause and resume")
 
 func (v *visit) logChange(jobs int, err error, more ...any) {
@@ -242,6 +251,9 @@ func (v *visit) logChange(jobs int, err error, more ...any) {
 func (v *visit) applyChange() error {
 	// A confirmed change must not be left half done when the tab closes.
 	v.request = v.request.WithContext(context.WithoutCancel(v.ctx()))
+	if err := v.request.ParseForm(); err != nil {
+		return inputError("the form cannot be read: " + err.Error())
+	}
 	switch {
 	case v.query.Has("schedule"):
 		return v.applyScheduleRun()
@@ -252,18 +264,12 @@ func (v *visit) applyChange() error {
 }
 
 func (v *visit) applyToQueue() error {
-	hasGrown, err := v.hasGrown()
-	if err != nil {
-		return err
-	}
-	if hasGrown {
-		v.redirect(v.here("asked", "", "grown", "true"))
-		return nil
-	}
-
 	name := v.query.Get("change")
-	jobs, err := v.apply(name)
-	v.logChange(jobs, err)
+	jobs, err := v.once(func() (int, error) {
+		jobs, err := v.apply(name)
+		v.logChange(jobs, err)
+		return jobs, err
+	})
 	if err != nil && jobs > 0 {
 		return fmt.Errorf("after %s had changed: %w", formatCount(jobs, "job"), err)
 	}
@@ -271,7 +277,7 @@ func (v *visit) applyToQueue() error {
 		return err
 	}
 
-	v.redirect(v.queueAddress() + "&done=" + name + "&jobs=" + formatInt(jobs))
+	v.redirect(v.listOfButton() + "&" + link("done", name, "jobs", formatInt(jobs), "asked", v.request.PostForm.Get("asked"))[1:])
 	return nil
 }
 
@@ -288,6 +294,11 @@ func (v *visit) apply(name string) (jobs int, _ error) {
 	if v.invalid != nil {
 		return 0, v.invalid
 	}
+	if form := v.request.PostForm; form.Has("places") {
+		if err := request.Places.UnmarshalText([]byte(form.Get("places"))); err != nil {
+			return 0, err
+		}
+	}
 	sums, err := v.runOnVisible(v.ctx(), change.apply, request)
 	return sums.Jobs, err
 }
@@ -297,47 +308,14 @@ func (v *visit) apply(name string) (jobs int, _ error) {
 func (v *visit) runOnVisible(
 	ctx context.Context, op ops.Op[ops.JobRequest, ops.JobsChanged], request ops.JobRequest,
 ) (sums ops.JobsChanged, _ error) {
-	run := func(part ops.JobRequest) error {
-		return op.Run(ctx, v.target, part, func(changed ops.JobsChanged) error {
-			sums.Jobs += changed.Jobs - changed.StillWaiting
-			sums.HeldUndos += changed.HeldUndos
-			sums.OpenUndos += changed.OpenUndos
-			sums.Repeats += changed.Repeats
-			sums.MayRunUndos = sums.MayRunUndos || changed.MayRunUndos
-			return nil
-		})
-	}
-	hidesAny, err := v.hidesAnyMatch(ctx, request)
+	request, err := v.withoutHiddenMatches(ctx, request)
 	if err != nil {
 		return sums, err
 	}
-	if !hidesAny {
-		err = run(request)
-		return sums, err
-	}
-	err = ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
-		if v.hidesMatch(request, job) {
-			return nil
-		}
-		part := request
-		part.Topic = job.Topic
-		part.Partition, part.Offset = &job.Record.Partition, &job.Record.Offset
-		return run(part)
+	err = op.Run(ctx, v.target, request, func(changed ops.JobsChanged) error {
+		sums = changed
+		sums.Jobs -= changed.StillWaiting
+		return nil
 	})
 	return sums, err
-}
-
-// outcome returns the message about the change that has redirected the browser here. Its Word is "" if there was no such change.
-func (v *visit) outcome() status {
-	done := v.query.Get("done")
-	change, selectsJobs := jobChanges[done]
-	switch jobs := number[int32](v, "jobs"); {
-	case !selectsJobs || jobs == nil:
-	case *jobs == 0:
-		return status{"Nothing has changed, because that applies to none of the jobs now.", "warning"}
-	default:
-		return status{fmt.Sprintf(change.outcome, formatCount(int(*jobs), "job")), "good"}
-	}
-	others := map[string]string{"pause": "The queue is paused.", "resume": "The queue runs again.", "tick": "The job is enqueued."}
-	return status{cmp.Or(others[done], repairDialogs[ops.Action(done)].outcome), "good"}
 }

@@ -38,6 +38,16 @@ func fromPrintable(shown string) string {
 	return shown
 }
 
+// formatTerm is kafka.Printable for a text that visit.term reads. It also quotes a text with white space at one of its ends.
+func formatTerm(text string) string {
+	inner, err := strconv.Unquote(text)
+	looksQuoted := err == nil && text[0] == '"' && formatTerm(inner) != inner
+	if looksQuoted || strings.TrimSpace(text) != text {
+		return strconv.Quote(text)
+	}
+	return kafka.Printable(text)
+}
+
 // safeText escapes the characters that would be invisible, or would reorder the text around them.
 func safeText(s string) string { return notation.EscapeExcept(s, "\n\t") }
 

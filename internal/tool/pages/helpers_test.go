@@ -175,6 +175,17 @@ func (s *shop) start(id, calls string) string {
 	return jobAddress("q", found.Topic, found.Partition, found.Offset)
 }
 
+// requireJobs checks the ids of the open and dead jobs.
+func (s *shop) requireJobs(want ...string) {
+	s.t.Helper()
+	var ids []string
+	for found, err := range s.queue.Jobs().List(s.t.Context(), stream.JobFilter{}) {
+		kit.Check(s.t, err)
+		ids = append(ids, found.ID)
+	}
+	kit.Eq(s.t, "jobs", ids, want)
+}
+
 func (s *shop) request(method, address string, form url.Values) *httptest.ResponseRecorder {
 	r := httptest.NewRequestWithContext(s.t.Context(), method, "http://localhost/"+address, strings.NewReader(form.Encode()))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
@@ -215,13 +226,30 @@ func (s *shop) linkTo(address, text string) (target string) {
 	return target
 }
 
-// confirm answers a question with names and values in turns, and returns the words of the screen that follows.
-func (s *shop) confirm(question string, fields ...string) string {
+var hiddenFields = regexp.MustCompile(`type="hidden" name="([^"]*)" value="([^"]*)"`)
+
+// ask opens a question, and returns its form with these names and values filled in.
+func (s *shop) ask(question string, fields ...string) url.Values {
 	s.t.Helper()
 	form := url.Values{}
+	for _, match := range hiddenFields.FindAllStringSubmatch(s.get(question), -1) {
+		form.Set(match[1], html.UnescapeString(match[2]))
+	}
 	for i := 0; i < len(fields); i += 2 {
 		form.Set(fields[i], fields[i+1])
 	}
+	return form
+}
+
+// confirm opens a question, answers it with names and values in turns, and returns the words of the screen that follows.
+func (s *shop) confirm(question string, fields ...string) string {
+	s.t.Helper()
+	return s.answer(question, s.ask(question, fields...))
+}
+
+// answer posts the form of a question, and returns the words of the screen that follows.
+func (s *shop) answer(question string, form url.Values) string {
+	s.t.Helper()
 	w := s.request(http.MethodPost, question, form)
 	settle()
 	if w.Code == http.StatusSeeOther {

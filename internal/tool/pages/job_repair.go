@@ -16,15 +16,15 @@ var repairDialogs = map[ops.Action]struct {
 }{
 	ops.ActionRun:           {"Run JOB now", "Run now", "", false},
 	ops.ActionRunTree:       {"Run JOB now, with its dead descendants", "Run all now", "", false},
-	ops.ActionRetryStep:     {"Retry the step that JOB has died of", "Retry the step", "The job tries the step again.", false},
+	ops.ActionRetryStep:     {"Retry the step that JOB has died of", "Retry the step", "The step was given new attempts.", false},
 	ops.ActionCancel:        {"Cancel JOB", "Cancel the job", "", true},
 	ops.ActionCancelTree:    {"Cancel JOB with its children", "Cancel with children", "", true},
-	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The job has received the signal.", false},
-	ops.ActionSend:          {"Send a message to JOB", "Send the message", "The message is in its box.", false},
-	ops.ActionRemoveSignal:  {"Remove the signal NAME from JOB", "Remove the signal", "The signal is removed.", true},
-	ops.ActionRemoveMessage: {"Remove a message of JOB", "Remove the message", "The message is removed.", true},
-	ops.ActionRewind:        {"Run JOB again from NAME", "Run again", "The job runs again from that step.", true},
-	ops.ActionEndSleep:      {"End the sleep of JOB", "End the sleep", "The sleep is over.", false},
+	ops.ActionSignal:        {"Send a signal to JOB", "Send the signal", "The signal was sent.", false},
+	ops.ActionSend:          {"Send a message to JOB", "Send the message", "The message was sent.", false},
+	ops.ActionRemoveSignal:  {"Remove the signal NAME from JOB", "Remove the signal", "The signal was removed.", true},
+	ops.ActionRemoveMessage: {"Remove a message of JOB", "Remove the message", "The message was removed.", true},
+	ops.ActionRewind:        {"Run JOB again from NAME", "Run again", "The job was set back to that step.", true},
+	ops.ActionEndSleep:      {"End the sleep of JOB", "End the sleep", "The sleep was ended.", false},
 }
 
 const errUnknownRepair = inputError("the changes of a job are run, run-tree, cancel, cancel-tree, signal, send, remove-signal, " +
@@ -36,6 +36,7 @@ type questionScreen struct {
 	Crumbs        []action
 	Effects       []string
 	Fields        []field
+	Hidden        []setting // further fields
 	Alternative   *action
 	Button        string
 	Address, Back string
@@ -60,9 +61,7 @@ func (v *visit) repairRequest() ops.RepairRequest {
 	if message := number[int64](v, "message"); message != nil {
 		request.Message = *message
 	}
-	if err := v.request.ParseForm(); err != nil && v.request.Method == http.MethodPost {
-		v.refuse("the form cannot be read: %v", err)
-	}
+	request.Confirmed = v.request.PostForm.Get("effects")
 	if form := v.request.PostForm; form.Has("name") {
 		request.Name = ops.Text(fromPrintable(form.Get("name")))
 		request.Value = []byte(form.Get("value"))
@@ -97,7 +96,7 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 	s := &questionScreen{
 		Crumbs:  []action{{"Queues", "?list=queues"}, {queue, link("queue", queue)}, {row.title(), row.Page}},
 		Address: v.here(), Back: v.placeOfButton(&request), Button: dialog.button, IsDestructive: dialog.isDestructive,
-		Fields: fieldsOf(&request),
+		Fields: fieldsOf(&request), Hidden: []setting{tokenField()},
 	}
 	s.Section = "queues"
 	s.Title = strings.NewReplacer("JOB", row.title(), "NAME", shortName(request.Name)).Replace(dialog.question)
@@ -105,6 +104,10 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 	status := http.StatusOK
 	switch {
 	case reason == "":
+	case reason == ops.OtherEffects:
+		// This question does not insist on its effects. Otherwise a busy workflow could never be cancelled.
+		status = http.StatusConflict
+		s.Mistake = "nothing has changed yet, since " + reason + ". If you confirm now, it applies to the job as it is by then"
 	case len(s.Fields) == 0:
 		s.Refusal = reason
 		return v.render(http.StatusConflict, "question", s)
@@ -118,6 +121,9 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 		return err
 	}
 	s.Effects = plan.Effects
+	if reason == "" && len(s.Fields) == 0 { // the effects of a signal or a message depend on what is typed
+		s.Hidden = append(s.Hidden, setting{"effects", plan.Digest()})
+	}
 	switch {
 	case request.SkipsUndo:
 		s.Button += ", without undos"
@@ -136,10 +142,10 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 }
 
 // placeOfButton returns the address of the screen that has led to a question. Only the buttons in lists name a state, so a state means
-// the queue's screen.
+// a list.
 func (v *visit) placeOfButton(request *ops.RepairRequest) string {
 	if request.State != 0 {
-		return v.queueAddress()
+		return v.listOfButton()
 	}
 	return jobAddress(v.query.Get("queue"), request.Topic, request.Partition, request.Offset)
 }
@@ -149,11 +155,11 @@ func (v *visit) applyRepair() error {
 	if v.invalid != nil {
 		return v.invalid
 	}
-	if _, err := v.loadOverview(); err != nil {
-		return err
-	}
-	done, _, err := one(v, ops.RepairJob, request)
-	v.logChange(done.Jobs, err, "name", printableText(request.Name))
+	jobs, err := v.once(func() (int, error) {
+		done, _, err := one(v, ops.RepairJob, request)
+		v.logChange(done.Jobs, err, "name", printableText(request.Name))
+		return done.Jobs, err
+	})
 	if reason := ops.Reason(err); reason != "" {
 		return v.askAboutRepair(request, reason)
 	}
@@ -161,11 +167,7 @@ func (v *visit) applyRepair() error {
 		return err
 	}
 
-	next := v.placeOfButton(&request)
-	if !v.hasHistory(printableText(request.Group)) { // the job may be gone by the time that the browser asks for it
-		next = v.queueAddress()
-	}
 	change := strings.TrimSuffix(string(request.Action), "-tree") // the outcome counts the jobs
-	v.redirect(next + "&done=" + change + "&jobs=" + formatInt(done.Jobs))
+	v.redirect(v.placeOfButton(&request) + "&done=" + change + "&jobs=" + formatInt(jobs))
 	return nil
 }

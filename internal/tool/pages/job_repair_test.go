@@ -21,12 +21,12 @@ func TestSleepIsEndedAndNotRunNow(t *testing.T) {
 		kit.Contains(s.t, s.confirm(order+"&change=run"), "409", "would only wait again")
 		all := s.linkTo("?queue=q&state=scheduled", "Run all now")
 		s.sees(all, "Nothing to change", "keep waiting")
-		kit.Contains(s.t, s.confirm(all), "Nothing has changed")
+		kit.Contains(s.t, s.confirm(all), "Queued no job to run.")
 		s.requireCalls()
 
 		question := s.linkTo(order, "End the sleep")
 		s.sees(question, "End the sleep of order?", `The sleep "nap" ends now`)
-		kit.Contains(s.t, s.confirm(question), "The sleep is over.", "This job succeeded")
+		kit.Contains(s.t, s.confirm(question), "The sleep was ended.", "This job succeeded")
 		s.requireCalls("ship")
 		kit.Contains(s.t, s.confirm(question), "409", "the job is finished")
 	})
@@ -38,10 +38,10 @@ func TestSignalButtons(t *testing.T) {
 		question := s.linkTo(order, "Send a signal")
 		s.sees(question, "Send a signal to order?", `waits for the signal "approval"`)
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "yes"), "400", "has to be JSON", "Send the signal")
-		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "17"), "has received the signal", "tries again")
+		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "17"), "The signal was sent.", "tries again")
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "400", "remove it first")
 
-		kit.Contains(s.t, s.confirm(s.linkTo(order, "Remove")), "The signal is removed.", "waits for the signal approval")
+		kit.Contains(s.t, s.confirm(s.linkTo(order, "Remove")), "The signal was removed.", "waits for the signal approval")
 		kit.Eq(s.t, "the list has the old error", strings.Contains(s.get("?queue=q&state=scheduled"), `class="error"`), false)
 		kit.Eq(s.t, "button for the removed signal", s.linkTo(order, "Remove"), "")
 		kit.Contains(s.t, s.confirm(question, "name", "approval", "value", "true"), "This job succeeded")
@@ -90,12 +90,12 @@ func TestMessageButtons(t *testing.T) {
 			return s.confirm(question, "name", "inbox", "value", value, "key", key)
 		}
 		kit.Contains(s.t, send("hello", ""), "400", "has to be JSON")
-		kit.Contains(s.t, send(`"hello"`, "k"), "The message is in its box.", "receive first succeeded")
+		kit.Contains(s.t, send(`"hello"`, "k"), "The message was sent.", "receive first succeeded")
 		kit.Contains(s.t, send(`"again"`, "k"), "400", "this one is dropped")
 		kit.Contains(s.t, send(`"wrong"`, "l"), "message to inbox unread", `"wrong"`)
 
 		remove := s.linkTo(chat, "Remove")
-		kit.Contains(s.t, s.confirm(remove), "The message is removed.")
+		kit.Contains(s.t, s.confirm(remove), "The message was removed.")
 		kit.Contains(s.t, s.confirm(remove), "409", "no such message")
 		kit.Contains(s.t, s.confirm(s.linkTo(chat, "End the sleep")), "waits for a message")
 		s.requireCalls()
@@ -110,7 +110,7 @@ func TestRunAgainNamesTheEffectsThatItRepeats(t *testing.T) {
 		s.sees(question, "Run order again from quote?", `their effects happen again: "quote", "mail".`)
 		kit.Contains(s.t, s.get(order), "change=rewind&amp;name=quote")
 		s.requireCalls("pay", "quote", "mail")
-		kit.Contains(s.t, s.confirm(question), "runs again from that step", "step quote dropped")
+		kit.Contains(s.t, s.confirm(question), "was set back to that step", "step quote dropped")
 		s.requireCalls("pay", "quote", "mail", "quote", "mail")
 
 		// A rewind goes by the name, and prefers the step.
@@ -163,7 +163,7 @@ func TestButtonOfAListKeepsToItsState(t *testing.T) {
 		cancel := s.linkTo("?queue=q&state=scheduled", "Cancel")
 		s.confirm(s.linkTo(order, "End the sleep"))
 		kit.Contains(s.t, s.confirm(cancel), "409", "has changed, and it is retrying now")
-		kit.Contains(s.t, s.confirm(s.linkTo(order, "Run now")), "1 job can run now.")
+		kit.Contains(s.t, s.confirm(s.linkTo(order, "Run now")), "Queued 1 job to run.")
 		s.requireCalls("flaky", "flaky")
 	})
 }
@@ -192,7 +192,7 @@ func TestRetryOfAStepNamesWhatHasRunSince(t *testing.T) {
 		question := s.linkTo(order, "Retry the step")
 		s.sees(question, `The step "broken" gets new attempts with its old token`, `continued with 2 calls: "mail", "book".`)
 		kit.Eq(s.t, "it names a step that has succeeded in its last attempt", strings.Contains(s.get(question), "quote"), false)
-		kit.Contains(s.t, s.confirm(question), "tries the step again", "change broken step retried")
+		kit.Contains(s.t, s.confirm(question), "was given new attempts", "change broken step retried")
 		s.requireCalls("quote", "broken", "mail", "book", "broken")
 
 		coping := s.start("coping", "ignore:broken step:card reject:unpaid")
@@ -242,7 +242,7 @@ func TestRunNowOffersTheDeadDescendants(t *testing.T) {
 		s.sees(order+"&change=run", "It has 6 dead descendants, which this does not bring back.")
 		question := s.linkTo(order+"&change=run", "Run its dead descendants too")
 		s.sees(question, "The job and 6 dead descendants begin again")
-		kit.Contains(s.t, s.confirm(question), "7 jobs can run now.", "This job succeeded")
+		kit.Contains(s.t, s.confirm(question), "Queued 7 jobs to run.", "This job succeeded")
 
 		twin := s.start("twin", "named:step:broken")
 		s.sees(twin+"&change=run", "It has 1 dead descendant")
@@ -355,7 +355,7 @@ func TestQuestionsWarnOfLateUndos(t *testing.T) {
 				s.sees(all, "Run 1 job now", "This leaves out 1 held undo.")
 				release := s.linkTo(first, "refund") + "&change=run"
 				s.sees(release, "It is a held undo.")
-				kit.Contains(s.t, s.confirm(release), "1 job can run now.")
+				kit.Contains(s.t, s.confirm(release), "Queued 1 job to run.")
 			})
 		})
 	}

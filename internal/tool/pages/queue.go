@@ -83,7 +83,6 @@ type errorRow struct {
 func (v *visit) showQueue() error {
 	name := ops.Text(v.name("queue"))
 	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
-	s.Form = jobForm{Queue: s.Title}
 	queue, err := v.loadQueue()
 	if err != nil {
 		return err
@@ -96,9 +95,10 @@ func (v *visit) showQueue() error {
 	o := v.overview
 	s.Settings = queueSettings(s.Queue.Settings)
 	s.Status = queueStatus(s.Queue, o.Running)
-	s.Pause = action{"Pause", link("queue", s.Title, "change", "pause")}
+	list := link("queue", s.Title, "state", v.query.Get("state")) + v.wayBack()
+	s.Pause = action{"Pause", list + "&change=pause"}
 	if s.Queue.Paused {
-		s.Pause = action{"Resume", link("queue", s.Title, "change", "resume")}
+		s.Pause = action{"Resume", list + "&change=resume"}
 	}
 	if o.Running {
 		h := &v.site.trends
@@ -115,7 +115,7 @@ func (v *visit) showQueue() error {
 		return v.invalid
 	}
 	if !v.isRefresh() { // the list stands still, so that its buttons do
-		if err := v.addJobs(s); err != nil {
+		if err := v.addStill(&s.frame, func() error { return v.addJobs(s) }); err != nil {
 			return err
 		}
 		v.addKeys(s)
@@ -174,7 +174,11 @@ func (v *visit) addTabs(s *queueScreen) {
 		}
 	}
 	s.State = max(s.State, stream.JobReady)
-	s.Form.IsFinished = s.State == stream.JobFinished
+	// A search keeps to the tab. But one from a tab that merely came first looks at all states, unless the queue has only dead jobs.
+	s.Form = v.newJobForm(v.state())
+	if s.State == stream.JobDead {
+		s.Form = v.newJobForm(s.State)
+	}
 	for _, j := range jobStates {
 		t := tab{Label: capitalized(ops.StateWord(j.state)), Address: link("queue", s.Title, "state", j.state.String()), IsCurrent: j.state == s.State}
 		if j.count != nil {
@@ -183,7 +187,7 @@ func (v *visit) addTabs(s *queueScreen) {
 		if t.IsCurrent {
 			s.Empty = j.empty
 			if j.count != nil && j.count(s.Queue) > 0 {
-				s.Empty = "These jobs have just changed their state, or the queue has not read them yet. Reload to look again."
+				s.Empty = "The queue has such jobs, which it had not read or did not have when this list was made. Reload to see them."
 			}
 		}
 		s.Tabs = append(s.Tabs, t)
@@ -222,7 +226,7 @@ func (v *visit) addErrors(s *queueScreen) error {
 			s.MoreErrors++
 			continue
 		}
-		selection := link("queue", s.Title, "state", stream.JobDead.String(), "error", printableText(c.ErrorKind))
+		selection := link("queue", s.Title, "state", stream.JobDead.String(), "error", formatTerm(string(c.ErrorKind)))
 		s.Errors = append(s.Errors, errorRow{c, selection + "&search=jobs", v.actions(stream.JobDead, "", selection)})
 	}
 	s.IsSample = s.Queue.Dead+s.Queue.Dying > deadSample
@@ -296,7 +300,7 @@ func (v *visit) newJobRow(queue string, job ops.Job) jobRow {
 		row.Kind = shortened(kind, previewLength)
 	}
 	if len(kind) <= previewLength {
-		row.SameKind = link("queue", queue, "search", "jobs", "state", job.State.String(), "kind", row.Kind)
+		row.SameKind = v.searchForKind(queue, job.State, formatTerm(string(kind)))
 	}
 	if job.Ended != nil {
 		row.Time = *job.Ended

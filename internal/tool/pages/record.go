@@ -2,6 +2,7 @@ package pages
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"mime"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/tool/notation"
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // How much of a record is shown, in bytes. The download has all.
@@ -128,6 +130,10 @@ type tab struct {
 func (v *visit) showRecord() error {
 	topic := v.query.Get("topic")
 	r, err := v.findRecord(topic)
+	if err == errNoRecord && !v.query.Has("download") {
+		v.redirect(link("topic", topic, "partition", v.query.Get("partition")))
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -139,10 +145,11 @@ func (v *visit) showRecord() error {
 
 	s := v.newRecordScreen(topic, r, recordAddress(topic, r.Partition, r.Offset))
 	s.IsCommitted = v.isCommitted(topic, r)
-	s.Previous = link("topic", topic, "partition", formatInt(r.Partition), "previous", formatInt(r.Offset))
-	s.Next = recordAddress(topic, r.Partition, r.Offset+1)
+	format := v.query.Get("as")
+	s.Previous = link("topic", topic, "partition", formatInt(r.Partition), "previous", formatInt(r.Offset), "as", format)
+	s.Next = link("topic", topic, "partition", formatInt(r.Partition), "offset", formatInt(r.Offset+1), "as", format)
 	if len(r.Key) <= fieldLength && len(r.Key) > 0 {
-		s.SameKey = link("topic", topic, "search", "records", "key", s.Key)
+		s.SameKey = link("topic", topic, "search", "records", "key", formatTerm(string(r.Key)))
 	}
 	if e, isEntry := entryOfRecord(topic, r); isEntry {
 		row := newEntryRow(processorOfTopic(topic), shownEntry{Entry: e}, excerptLength)
@@ -166,36 +173,66 @@ func (v *visit) newRecordScreen(topic string, r ops.Record, address string) *rec
 	return s
 }
 
-// findRecord returns the first record at or after the parameter "offset", or the last record before the parameter "previous".
+const errNoRecord = notFoundError("the partition has no such record")
+
+// findRecord returns the first record at or after the parameter "offset", or the last record before the parameter "previous". If there is
+// none, it returns the nearest record, with a note. It returns errNoRecord if the partition is empty.
 func (v *visit) findRecord(topic string) (ops.Record, error) {
-	request := ops.ConsumeRequest{Topic: topic, Partition: number[int32](v, "partition"), Max: new(int64(1))}
-	request.Offset = number[int64](v, "offset")
-	missing := "there is no record at or after offset " + formatOptional(request.Offset)
-	if request.Offset == nil {
-		request.Before, request.Last = number[int64](v, "previous"), new(int64(1))
-		missing = "there is no record before offset " + formatOptional(request.Before)
-	}
-	if request.Partition == nil {
+	partition := number[int32](v, "partition")
+	offset, previous := number[int64](v, "offset"), number[int64](v, "previous")
+	if partition == nil {
 		v.refuse("the address of a record needs its partition")
 	}
 	if v.invalid != nil {
 		return ops.Record{}, v.invalid
 	}
-
-	batches, err := all(v, ops.Consume, request)
-	records := slices.Concat(batches...)
-	switch {
-	case len(records) == 0 && err == nil:
-		return ops.Record{}, notFoundError(missing)
-	case len(records) == 0:
-		return ops.Record{}, err
-	case request.Offset == nil || records[0].Offset == *request.Offset:
-	case v.query.Has("download"):
-		return ops.Record{}, notFoundError("there is no record at offset " + formatOptional(request.Offset))
-	default:
-		v.Notef("offset %d holds no record; this is the next one", *request.Offset)
+	read := func(request ops.ConsumeRequest) (ops.Record, error) {
+		request.Topic = topic
+		request.Partition = partition
+		return v.readRecord(request)
 	}
-	return records[0], nil
+	lastBefore := func(end *int64) (ops.Record, error) {
+		return read(ops.ConsumeRequest{Before: end, Last: new(int64(1))})
+	}
+
+	if offset == nil {
+		r, err := lastBefore(previous)
+		if err == errNoRecord {
+			v.Notef("there is no record before offset %s; this is the first one", formatOptional(previous))
+			return read(ops.ConsumeRequest{})
+		}
+		return r, err
+	}
+
+	r, err := read(ops.ConsumeRequest{Offset: offset})
+	switch {
+	case err != nil && err != errNoRecord, err == nil && r.Offset == *offset:
+		return r, err
+	case v.query.Has("download"):
+		return r, errNoRecord
+	case err == nil:
+		v.Notef("offset %d holds no record; this is the next one", *offset)
+		return r, nil
+	}
+	if r, err = lastBefore(offset); err != errNoRecord {
+		v.Notef("there is no record at or after offset %d yet; this is the last one", *offset)
+		return r, err
+	}
+	v.Notef("offset %d has been removed; this is the first record that is left", *offset)
+	return read(ops.ConsumeRequest{})
+}
+
+// readRecord returns the first record of a request, or errNoRecord.
+func (v *visit) readRecord(request ops.ConsumeRequest) (ops.Record, error) {
+	request.Max = new(int64(1))
+	batches, err := all(v, ops.Consume, request)
+	switch records := slices.Concat(batches...); {
+	case len(records) > 0:
+		return records[0], nil
+	case err == nil || errors.Is(err, stream.ErrOffsetOutOfRange):
+		return ops.Record{}, errNoRecord
+	}
+	return ops.Record{}, err
 }
 
 // isCommitted is false for a record of a transaction that is aborted or open, or behind one that is open.

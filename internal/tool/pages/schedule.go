@@ -73,6 +73,7 @@ func (v *visit) newScheduleQuestion() *questionScreen {
 	return &questionScreen{
 		frame:  frame{Title: "Run " + name + " now", Section: "schedules"},
 		Crumbs: []action{{"Schedules", "?list=schedules"}, {name, back}}, Address: v.here(), Back: back, Button: "Run now",
+		Hidden: []setting{tokenField()},
 	}
 }
 
@@ -93,8 +94,11 @@ func (v *visit) applyScheduleRun() error {
 	if v.query.Get("change") != "run" {
 		return errUnknownScheduleChange
 	}
-	runs, err := all(v, ops.RunSchedule, v.oneSchedule())
-	v.logChange(len(runs), err)
+	_, err := v.once(func() (int, error) {
+		runs, err := all(v, ops.RunSchedule, v.oneSchedule())
+		v.logChange(len(runs), err)
+		return len(runs), err
+	})
 	s := v.newScheduleQuestion()
 	if s.Refusal = ops.Reason(err); s.Refusal != "" {
 		return v.render(http.StatusConflict, "question", s)

@@ -28,14 +28,14 @@ func TestScheduleRunsNowAndShowsItsLastJobs(t *testing.T) {
 		kit.Check(s.t, scheduler.Close(ctx))
 		runNow := func(name string) string { return s.confirm(s.linkTo(s.linkTo("?list=schedules", name), "Run now")) }
 
-		kit.Contains(s.t, runNow("bad"), "The job is enqueued.", "dead", "declined")
+		kit.Contains(s.t, runNow("bad"), "The job was enqueued.", "dead", "declined")
 		var last string
 		for range 11 {
 			last = runNow("good")
 		}
 		kit.Eq(s.t, "succeeded and dead", []int{strings.Count(last, "succeeded"), strings.Count(last, "dead")}, []int{10, 0})
 		for name, refusal := range map[string]string{"single": "SkipIfOpen", "named": "duplicate"} {
-			kit.Contains(s.t, runNow(name), "The job is enqueued.")
+			kit.Contains(s.t, runNow(name), "The job was enqueued.")
 			kit.Contains(s.t, runNow(name), "409", refusal)
 		}
 	})
@@ -58,7 +58,7 @@ func TestScheduleOfRunCopiesItsLastTick(t *testing.T) {
 		s.sees(question, "That is not possible", "earlier tick")
 		time.Sleep(time.Minute)
 		s.sees(question, "Run report now?", "a copy of the last one")
-		kit.Contains(s.t, s.confirm(question), "The job is enqueued.")
+		kit.Contains(s.t, s.confirm(question), "The job was enqueued.")
 		s.requireCalls("report", "report")
 	})
 }

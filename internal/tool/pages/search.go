@@ -46,6 +46,7 @@ type searchProgress struct {
 	Text        string
 	Done, Total int64 // Total 0: unknown
 	Continue    string
+	IsRepeated  bool // Continue is below the results too
 	IsOver      bool
 	IsFailed    bool
 	Notes       []string
@@ -128,12 +129,13 @@ type recordForm struct{ Topic, Text, Key, Partition, Offset, Since string }
 type recordSearchScreen struct {
 	frame
 	Form    recordForm
+	Order   string
 	Mistake string
 }
 
 func (v *visit) searchRecords() error {
 	get := v.typed
-	form := recordForm{get("topic"), get("text"), get("key"), get("partition"), get("offset"), get("since")}
+	form := recordForm{get("topic"), v.typedTerm("text"), v.typedTerm("key"), get("partition"), get("offset"), get("since")}
 	if _, _, err := one(v, ops.ListTopics, ops.TopicsRequest{Topics: []string{form.Topic}}); err != nil {
 		return err
 	}
@@ -148,6 +150,10 @@ func (v *visit) searchRecords() error {
 		return v.render(http.StatusBadRequest, "record-search", s)
 	}
 
+	s.Order = "the newest first"
+	if request.Since != nil {
+		s.Order = "the oldest first"
+	}
 	var marked *regexp.Regexp
 	if n := len(request.Text); n > 0 && n <= previewLength {
 		marked, _ = regexp.Compile("(?i)" + regexp.QuoteMeta(string(request.Text))) // binary text is not marked
@@ -180,9 +186,9 @@ func (v *visit) recordSelection(now int64) ops.SearchRequest {
 	c := &v.site.config
 	request := ops.SearchRequest{
 		Topic: v.query.Get("topic"), Partition: number[int32](v, "partition"), Offset: number[int64](v, "offset"),
-		Text: []byte(v.name("text")), MaxRecords: maxResults, MaxBytes: c.Search.Bytes, MaxTime: c.Search.Time, Hide: c.Hide,
+		Text: []byte(v.term("text")), MaxRecords: maxResults, MaxBytes: c.Search.Bytes, MaxTime: c.Search.Time, Hide: c.Hide,
 	}
-	if key := v.name("key"); key != "" {
+	if key := v.term("key"); key != "" {
 		request.Key = []byte(key)
 	}
 	if text := strings.TrimSpace(v.query.Get("since")); text != "" {
@@ -197,7 +203,7 @@ func (v *visit) recordSelection(now int64) ops.SearchRequest {
 	}
 	if text := v.query.Get("from"); text != "" {
 		p := &ops.SearchCursor{}
-		if _, err := fmt.Sscanf(text, cursorFormat, &p.Anchor, &p.Stage, &p.Partition, &p.Offset, &p.Passed); err != nil {
+		if _, err := fmt.Sscanf(text, cursorFormat, &p.Edge, &p.Width, &p.Partition, &p.Offset, &p.Passed); err != nil {
 			v.refuse("the address does not say where the search continues")
 		}
 		request.From = p
@@ -215,7 +221,8 @@ func (v *visit) progressOf(step ops.SearchStep, found int) searchProgress {
 
 	next := step.Next
 	p.Done = min(next.Passed, p.Total)
-	p.Continue = v.here("from", fmt.Sprintf(cursorFormat, next.Anchor, next.Stage, next.Partition, next.Offset, next.Passed))
+	p.Continue = v.here("from", fmt.Sprintf(cursorFormat, next.Edge, next.Width, next.Partition, next.Offset, next.Passed))
+	p.IsRepeated = found > 0
 	p.Text += fmt.Sprintf(", %d %% of the way", int(100*float64(p.Done)/float64(max(p.Total, 1))))
 	switch step.Limit {
 	case ops.RecordLimit:

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
@@ -18,27 +19,62 @@ import (
 
 // jobForm is the fields of a search for jobs, as typed.
 type jobForm struct {
-	Queue, ID, Key, Kind string
-	IsFinished           bool // it searches the finished jobs, and no others
+	Queue, ID, Key, Kind, ErrorText string
+	States                          []option
+	Others                          []field // filters that only a link can add
+}
+
+// option is a choice of a field.
+type option struct {
+	Value, Label string
+	IsSelected   bool
+}
+
+// newJobForm returns the form with the filters of the request. state may be 0.
+func (v *visit) newJobForm(state stream.JobState) jobForm {
+	get := v.typedTerm
+	form := jobForm{Queue: v.typed("queue"), ID: get("id"), Key: get("key"), Kind: get("kind"), ErrorText: get("error-text")}
+	form.States = []option{{Label: "Open or dead"}}
+	for _, j := range jobStates {
+		form.States = append(form.States, option{j.state.String(), capitalized(ops.StateWord(j.state)), j.state == state})
+	}
+	for _, name := range []string{"error", "topic", "partition", "offset"} {
+		if value := get(name); value != "" {
+			form.Others = append(form.Others, field{Name: name, Label: capitalized(name), Value: value})
+		}
+	}
+	return form
+}
+
+// searchForKind returns the address of a search for the jobs of a kind. Among the results of a search, it keeps the filters but the id.
+func (v *visit) searchForKind(queue string, state stream.JobState, kind string) string {
+	if v.query.Has("search") {
+		return v.here("state", state.String(), "kind", kind, "id", "")
+	}
+	return link("queue", queue, "search", "jobs", "state", state.String(), "kind", kind)
 }
 
 type jobSearchScreen struct {
 	frame
 	Form    jobForm
+	Tab     string // the address of the queue, with the state
 	Terms   []setting
 	Actions []action
+	Outcome status
 	Mistake string
 }
 
 var errPageFull = errors.New("the page is full")
 
 func (v *visit) searchJobs() error {
-	form := jobForm{v.typed("queue"), v.typed("id"), v.typed("key"), v.typed("kind"), v.state() == stream.JobFinished}
+	form := v.newJobForm(v.state())
 	request, terms := v.jobSelection()
 	if _, err := v.loadOverview(); err != nil {
 		return err
 	}
 	s := &jobSearchScreen{frame: frame{Title: "Search in " + form.Queue, Section: "queues"}, Form: form, Terms: terms}
+	s.Tab = link("queue", form.Queue, "state", v.query.Get("state"))
+	s.Outcome = v.outcome()
 	if v.invalid != nil {
 		s.Mistake = v.invalid.Error()
 		return v.render(http.StatusBadRequest, "job-search", s)
@@ -58,6 +94,7 @@ func (v *visit) searchJobs() error {
 
 type findScreen struct {
 	frame
+	Outcome status
 	Mistake string
 }
 
@@ -67,8 +104,8 @@ func (v *visit) findAnywhere() error {
 	if err != nil {
 		return err
 	}
-	s := &findScreen{frame: frame{Title: "Find a job or a key", Find: strings.TrimSpace(v.typed("find"))}}
-	text := fromPrintable(s.Find)
+	s := &findScreen{frame: frame{Title: "Find a job or a key", Find: v.typedTerm("find")}, Outcome: v.outcome()}
+	text := v.term("find")
 	if text == "" {
 		s.Mistake = "give an id, the beginning of one, or a key"
 		return v.render(http.StatusBadRequest, "find", s)
@@ -213,14 +250,18 @@ func (v *visit) hidesMatch(request ops.JobRequest, job ops.Job) bool {
 		(request.Kind != "" && hides(stream.HeaderKind))
 }
 
-// hidesAnyMatch reports whether hidesMatch holds for one of the selected jobs.
-func (v *visit) hidesAnyMatch(ctx context.Context, request ops.JobRequest) (hidesAny bool, _ error) {
+// withoutHiddenMatches narrows a request to the jobs for which hidesMatch does not hold.
+func (v *visit) withoutHiddenMatches(ctx context.Context, request ops.JobRequest) (ops.JobRequest, error) {
 	if v.site.config.Hide == nil || (request.Key == nil && request.ID == "" && request.Kind == "") {
-		return false, nil
+		return request, nil
 	}
+	visible := kafka.Places{}
 	err := ops.ListJobs.Run(ctx, v.target, request, func(job ops.Job) error {
-		hidesAny = hidesAny || v.hidesMatch(request, job)
+		if job.State != stream.JobFinished && !v.hidesMatch(request, job) {
+			visible.Add(stream.TopicPartition{Topic: job.Topic, Partition: job.Record.Partition}, job.Record.Offset)
+		}
 		return nil
 	})
-	return hidesAny, err
+	request.Places = visible
+	return request, err
 }

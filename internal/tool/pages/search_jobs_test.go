@@ -38,3 +38,37 @@ func TestFindSaysWhatIsLeftToUndo(t *testing.T) {
 		kit.Must(s.queue.Jobs().Cancel(s.t.Context(), stream.JobFilter{States: []stream.JobState{stream.JobInWork}}))(s.t)
 	})
 }
+
+func TestSearchKeepsItsFilters(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.start("dead", "reject:timeout")
+		s.start("other", "reject:declined")
+		s.start("retrying", "fail:timeout")
+		s.start("live", "sleep:nap")
+		kit.Contains(s.t, s.get("?queue=q&state=dead"), `<option value="dead" selected>`)
+
+		s.sees("?queue=q&search=jobs&error-text=imeou", "Found 2 jobs.")
+		s.sees(s.linkTo("?queue=q&search=jobs&kind=script", "Cancel all"), "Cancel 4 jobs?", "1 waiting, 1 retrying and 2 dead")
+		const search = "?queue=q&search=jobs&error-text=imeou&state=dead"
+		kit.Contains(s.t, s.get(search), `<option value="dead" selected>`, `name="error-text" value="imeou"`,
+			"?error-text=imeou&amp;kind=script&amp;queue=q&amp;search=jobs&amp;state=dead")
+		kit.Contains(s.t, s.get("?queue=q&search=jobs&state=dead&error=timeout"), `name="error" value="timeout"`)
+		s.confirm(s.linkTo(search, "Cancel all"))
+		s.requireJobs("other", "retrying", "live")
+	})
+}
+
+// White space around a pasted text is dropped. Quotes keep it.
+func TestSearchTrimsItsTerms(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.start("order", "shared reject:timeout")
+		s.start(" padded ", "sleep:nap")
+		const search = "?queue=q&search=jobs&"
+		for _, address := range []string{
+			search + "id=+order%09", search + "key=shared%0A", search + "id=order&kind=+script", search + "error-text=timeout+",
+			search + "id=%22+padded+%22", "?find=order%09", "?find=%22+padded%22",
+		} {
+			s.sees(address, "Found 1 job.")
+		}
+	})
+}

@@ -10,6 +10,7 @@ package pages
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 
@@ -45,6 +46,7 @@ type Site struct {
 	invalidOrigin   error // of Config.TrustedOrigins
 	trends          trends
 	processorTrends processorTrends
+	changes         recentChanges
 	searches        chan struct{} // has one element for each that runs
 }
 
@@ -84,7 +86,11 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if t.IsCluster() && v.needsEngine() {
 			return errNotOfCluster
 		}
-		return screen()
+		err := screen()
+		if errors.Is(err, stream.ErrUnknownJob) && v.query.Has("job") && !v.hasAnswered {
+			return v.showPastJob(err)
+		}
+		return err
 	})
 	if err != nil {
 		v.fail(err)

@@ -2,13 +2,16 @@ package pages
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/tool/ops"
+	"github.com/runnelmq/runnel/stream"
 )
 
 // recordsPerPage is the length of lists of records and jobs.
@@ -25,6 +28,7 @@ type topicScreen struct {
 	Records   []recordRow
 	Scope     string // the partitions that Records are from, if those are not all
 	Partition string // the one that is chosen
+	Page      string // of the table of partitions
 	Newest    string // address; "": these are the newest
 	Older     string // address; "": there are none, or no partition is chosen
 }
@@ -40,6 +44,9 @@ func (v *visit) showTopic() error {
 	name := v.query.Get("topic")
 	request := ops.TopicsRequest{Topics: []string{name}, Window: window}
 	topic, _, err := one(v, ops.ListTopics, request)
+	if errors.Is(err, stream.ErrUnknownTopic) {
+		return v.showMissingTopic(name, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -54,6 +61,7 @@ func (v *visit) showTopic() error {
 		s.Bytes = o.Topics[i].Bytes
 	}
 	s.Partition = formatOptional(partition)
+	s.Page = v.query.Get("page")
 	s.Form = recordForm{Topic: name, Partition: s.Partition}
 	s.Readers = v.readersOf(name)
 	s.Pager = v.pagerOf("page", topic.Partitions)
@@ -71,10 +79,22 @@ func (v *visit) showTopic() error {
 	if partition == nil {
 		before = nil
 	}
-	if err := v.addNewestRecords(s, partition, before, window); err != nil {
+	if err := v.addStill(&s.frame, func() error { return v.addNewestRecords(s, partition, before, window) }); err != nil {
 		return err
 	}
 	return v.renderLive("topic", s)
+}
+
+// showMissingTopic answers the link of a group or a queue to a topic that does not exist. It returns unknown if the topic has no reader.
+func (v *visit) showMissingTopic(name string, unknown error) error {
+	if _, err := v.loadOverview(); err != nil {
+		return err
+	}
+	s := &topicScreen{frame: frame{Title: name, Section: "topics"}, Readers: v.readersOf(name)}
+	if len(s.Readers.Groups)+len(s.Readers.Queues) == 0 {
+		return unknown
+	}
+	return v.render(http.StatusOK, "missing-topic", s)
 }
 
 // addNewestRecords adds the newest records of one partition, or else of the partitions on this page of the table. Opening ten thousand

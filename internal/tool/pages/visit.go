@@ -74,6 +74,14 @@ func (v *visit) takeNotes() []string {
 	return notes
 }
 
+// addStill calls add, which adds a part of a screen that refreshes leave alone. Its notes have to stay as long as that part does.
+func (v *visit) addStill(f *frame, add func() error) error {
+	f.Notes = append(f.Notes, v.takeNotes()...)
+	err := add()
+	f.StillNotes = append(f.StillNotes, v.takeNotes()...)
+	return err
+}
+
 // all runs an operation and returns its results.
 func all[Request, Result any](v *visit, op ops.Op[Request, Result], req Request) (results []Result, _ error) {
 	err := op.Run(v.ctx(), v.target, req, func(r Result) error {
@@ -143,6 +151,18 @@ func (v *visit) typed(parameter string) string {
 	return text
 }
 
+// term returns a parameter that a search looks for. It drops the white space around it, which a pasted text often has.
+func (v *visit) term(parameter string) string {
+	text := strings.TrimSpace(v.query.Get(parameter))
+	if raw, err := strconv.Unquote(text); err == nil && formatTerm(raw) == text {
+		return raw
+	}
+	return text
+}
+
+// typedTerm returns a term as a form shows it again.
+func (v *visit) typedTerm(parameter string) string { return formatTerm(v.term(parameter)) }
+
 // number returns a parameter that holds a number from 0 on, or nil. An error is kept in v.invalid.
 func number[N int32 | int64](v *visit, parameter string) *N {
 	text := strings.NewReplacer(",", "", " ", "").Replace(v.query.Get(parameter)) // the page shows 1,200
@@ -176,8 +196,9 @@ func (v *visit) refuse(format string, args ...any) {
 // here returns the address of this screen with some parameters replaced, or removed if their value is "".
 func (v *visit) here(changes ...string) string {
 	query := maps.Clone(v.query)
-	query.Del("done")
-	query.Del("jobs")
+	for _, parameter := range outcomeParameters {
+		query.Del(parameter)
+	}
 	for i := 0; i+1 < len(changes); i += 2 {
 		query.Set(changes[i], changes[i+1])
 	}
@@ -195,8 +216,9 @@ type frame struct {
 	AllowChanges  bool
 	IsCluster     bool
 	Overview      *ops.Overview // nil if the screen does not need it
-	Notes         []string
-	RefreshMillis int64 // 0: the screen has no live part
+	Notes         []string      // a refresh replaces them
+	StillNotes    []string      // see addStill
+	RefreshMillis int64         // 0: the screen has no live part
 }
 
 // screen is the data of a template.
@@ -235,7 +257,7 @@ func (v *visit) render(status int, name string, data screen) error {
 	f.AllowChanges = v.site.config.AllowChanges
 	f.IsCluster = v.isCluster()
 	f.Overview = v.overview
-	f.Notes = v.takeNotes()
+	f.Notes = append(f.Notes, v.takeNotes()...)
 
 	var page bytes.Buffer
 	if err := templates().ExecuteTemplate(&page, name, data); err != nil {

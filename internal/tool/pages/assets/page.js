@@ -1,4 +1,4 @@
-// Keeps the live parts of a page up to date, and stops a search. Everything else works without a script.
+// Keeps the live parts of a page up to date, stops a search, and shows a notice only once. Everything else works without a script.
 "use strict";
 
 const isPressed = (id) => document.getElementById(id)?.getAttribute("aria-pressed") === "true";
@@ -25,9 +25,14 @@ function patch(old, fresh) {
   olds.slice(children.length).forEach((child) => child.remove());
 }
 
+// firstQuery has the parameters for the notice on a change too, so that a refresh can tell whether that still holds.
+const firstQuery = location.search;
+
 async function refresh() {
   // A queue's page chooses its state once, though the counts change.
-  const query = document.querySelector("#states [aria-current]")?.search ?? location.search;
+  const tab = document.querySelector("#states [aria-current]");
+  const lacksState = tab && !new URLSearchParams(firstQuery).has("state");
+  const query = firstQuery + (lacksState ? "&state=" + new URLSearchParams(tab.search).get("state") : "");
   // A link's own address has the password if the page was opened with one in it, and fetch refuses such an address.
   const address = location.origin + location.pathname + query;
   const withTail = isPressed("tail");
@@ -80,9 +85,17 @@ document.addEventListener("click", (event) => {
   toggle?.setAttribute("aria-pressed", String(!isPressed(toggle.id)));
 });
 
+// The second click of a double click confirms nothing. A page drops a repeated form by itself, but a proxy may send it to another instance.
+document.addEventListener("click", (event) => {
+  if (event.detail > 1 && event.target.closest("form[method=post] button")) event.preventDefault();
+});
+
 document.documentElement.classList.add("scripted");
 if (document.readyState === "loading") {
   document.addEventListener("DOMContentLoaded", keepFresh);
 } else {
   keepFresh();
 }
+
+// A reload, a bookmark or a copied link must not repeat the notice. Its parameters are the last ones.
+if (firstQuery.includes("&done=")) history.replaceState(null, "", firstQuery.split("&done=")[0]);
