@@ -439,7 +439,7 @@ func (q *queue) finish(l *lease, err error) {
 	case err != nil:
 	case l.ack == ackReject: // Kafka does not keep the reason
 		q.mu.counts.Died += l.lastOffset - l.offset + 1
-		if failure, _ := l.reason.(handlerFailure); !failure.isDeathLogged {
+		if failure, _ := l.reason.(handlerFailure); !failure.isDeathLogged && l.reason != errSnoozed { // see logLastSnooze
 			q.warn("record is dead", "partition", l.tp, "offset", l.offset, "records", l.lastOffset-l.offset+1,
 				"attempts", l.attempt, "reason", l.reason)
 		}

@@ -75,9 +75,29 @@ func TestServerNeedsNoOption(t *testing.T) {
 func TestShareGroupLogsTheLastSnooze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log kit.Log
-		errorsOnly := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
-		client := connectToServer(t, *likeKafka(cluster.Options{Logger: errorsOnly}))
+		client := connectToServer(t, *likeKafka(cluster.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
 		kit.Eq(t, "calls", runSnoozer(t, kit.Must(job.Open(t.Context(), client, job.Config{Name: "jobs"}))(t)), 10)
-		kit.Eq(t, "errors in "+log.String(), strings.Count(log.String(), "snoozed in its last attempt"), 1)
+		kit.Eq(t, "errors in "+log.String(), strings.Count(log.String(), `ERROR msg="a job is dead because it has snoozed`), 1)
+		kit.Eq(t, "deaths in "+log.String(), strings.Count(log.String(), "is dead"), 1)
+	})
+}
+
+func TestShareGroupLogsADeathOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log kit.Log
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		client := connectToServer(t, *likeKafka(cluster.Options{Logger: logger}))
+		q := kit.Must(job.Open(t.Context(), client, job.Config{Name: "jobs", Logger: logger, Queue: stream.QueueConfig{MaxAttempts: 2}}))(t)
+		flow.Handle(q, func(_ context.Context, j *textJob) error {
+			if j.Args == "rejected" {
+				return stream.Reject(errBroken)
+			}
+			return errBroken
+		})
+		streamtest.Go(t, q.Run)
+		kit.Must(flow.Enqueue(t.Context(), q, "rejected"))(t)
+		kit.Must(flow.Enqueue(t.Context(), q, "failed"))(t)
+		time.Sleep(time.Minute)
+		kit.Eq(t, "deaths in "+log.String(), strings.Count(log.String(), "is dead"), 2)
 	})
 }

@@ -166,24 +166,37 @@ func TestDeathThatNoHandlerSeesIsLogged(t *testing.T) {
 // The queue does not log a death that the worker has logged.
 func TestDeathIsLoggedOnce(t *testing.T) {
 	for _, deadLetter := range []string{"", "dead"} {
-		withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1}}, func(r *rig) {
+		withRig(t, job.Config{Queue: stream.QueueConfig{MaxAttempts: 1, MaxRunTime: time.Second}}, func(r *rig) {
 			if deadLetter != "" {
 				kit.Must(r.client.Admin().EnsureTopic(r.Context(), deadLetter, stream.TopicConfig{}))(r)
 				kit.Check(r, r.q.Close(r.Context()))
 				r.config.Queue.DeadLetter = deadLetter
 				r.open()
 			}
-			r.run(func(_ ctxType, j *textJob) error {
-				if j.ID == "rejected" {
+			r.run(func(ctx ctxType, j *textJob) error {
+				switch j.ID {
+				case "rejected":
 					return stream.Reject(errBroken)
+				case "panicked":
+					panic(errBroken)
+				case "exited":
+					runtime.Goexit()
+				case "interrupted":
+					<-ctx.Done()
+					return ctx.Err()
+				case "overran":
+					time.Sleep(time.Minute)
 				}
 				return errBroken
 			})
-			r.enqueue("rejected")
-			r.enqueue("failed")
-			kit.Advance(10 * time.Second)
-			r.wantLog(1, "is dead", "id=rejected")
-			r.wantLog(1, "is dead", "id=failed")
+			ids := []string{"rejected", "failed", "panicked", "exited", "interrupted", "overran"}
+			for _, id := range ids {
+				r.enqueue(id)
+			}
+			kit.Advance(2 * time.Minute)
+			for _, id := range ids {
+				r.wantLog(1, "is dead", "id="+id)
+			}
 		})
 	}
 }
