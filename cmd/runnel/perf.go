@@ -66,7 +66,7 @@ runnel perf produce ./scratch --topic test --throughput 50000 --producer-props a
 runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jsonl --compression-type zstd`,
 		func(dir string) error {
 			req.BatchSize = max(req.BatchSize, 1) // to Kafka, 0 is no batching, and to a Runnel producer the default
-			if c.Flags().Changed("transaction-duration-ms") && req.TransactionalID == "" {
+			if c.Flags().Changed("transaction-duration-ms") && req.TxnDuration > 0 && req.TransactionalID == "" {
 				req.TransactionalID = ops.Text("runnel-perf-" + strings.ToLower(rand.Text()))
 			}
 			if a.usesServers() && req.TransactionalID != "" && (req.Acks == stream.AcksNone || req.Acks == stream.AcksWritten) {
@@ -82,7 +82,7 @@ runnel perf produce --servers kafka1:9092 --topic test --payload-file orders.jso
 	millisFlag(c, &req.Linger, "linger-ms", 0, "`ms` that a batch waits for more records")
 	c.Flags().IntVar(&req.BatchSize, "batch-size", 16<<10, "`bytes` at which a batch is full; 0: a batch for each record")
 	nameFlag(c, &req.TransactionalID, "transactional-id", "produce in transactions with this `id`")
-	millisFlag(c, &req.TxnDuration, "transaction-duration-ms", 3000, "produce in transactions, and commit each after so many `ms`")
+	millisFlag(c, &req.TxnDuration, "transaction-duration-ms", 3000, "`ms` after which a transaction is committed; above 0, it turns them on")
 	a.addPerfProperties(a.acceptServersWithoutQueues(c), &req, producerProperties)
 	c.Flags().AddFlag(&pflag.Flag{Name: "producer-props", Value: c.Flag("property").Value, Hidden: true})
 	return c

@@ -200,6 +200,8 @@ func TestPerfReadsFlagsAsKafkaDoes(t *testing.T) {
 		f.expect(produce+"txn --servers $BROKER --transaction-duration-ms 1000", 0)
 		tp := stream.TopicPartition{Topic: "txn"}
 		kit.Eq(t, "records and a marker", kit.Must(f.connect("test", false).Admin().EndOffsets(t.Context(), tp))(t)[tp].Offset, 21)
+		f.expect(produce+"txn --servers $BROKER --transaction-duration-ms 0", 0)
+		kit.Eq(t, "and records without a marker", kit.Must(f.connect("test", false).Admin().EndOffsets(t.Context(), tp))(t)[tp].Offset, 41)
 	})
 }
 
