@@ -1,8 +1,12 @@
 package web_test
 
 import (
+	"context"
+	"fmt"
 	"regexp"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -31,5 +35,38 @@ func TestGroupLeadsToItsUnreadRecord(t *testing.T) {
 		records := find(offsetLinks, page)
 		kit.Eq(t, "links to records", len(records), 1)
 		shows(t, get(t, h, records[0]), "value 3")
+	})
+}
+
+// The lag does not drop while a member's partitions wait for their next owner.
+func TestLagAgreesDuringARebalance(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx := t.Context()
+		streamtest.CreateTopic(t, eng, "t", 2)
+		config := stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, ManualCommit: true}
+		staying, leaving := kit.Must(eng.NewConsumer(ctx, config))(t), kit.Must(eng.NewConsumer(ctx, config))(t)
+		polling, stop := context.WithTimeout(ctx, time.Minute)
+		defer stop()
+		var polls sync.WaitGroup
+		for _, c := range []stream.Consumer{staying, leaving} {
+			polls.Go(func() { _, _ = c.Poll(polling, 1) }) // the topic is empty, so it only lets the member join
+		}
+		polls.Wait()
+
+		p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+		for partition := range int32(2) {
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Partition: partition}))(t)
+		}
+		check := func(state string) {
+			g := kit.Must(eng.Admin().Groups(ctx, "g"))(t)[0]
+			kit.Eq(t, "the state", fmt.Sprint(g.State), state)
+			kit.Eq(t, "partitions with a lag", len(g.Lag), 2)
+			kit.Eq(t, "the metrics", eng.Metrics().Groups["g"].Lag, 2)
+			kit.Eq(t, "links to records", len(find(offsetLinks, get(t, localPage(eng, nil), "?group=g"))), 2)
+		}
+		check("Stable")
+		kit.Check(t, leaving.Close(ctx))
+		kit.Advance(time.Second)
+		check("CompletingRebalance")
 	})
 }
