@@ -70,3 +70,23 @@ func TestLagAgreesDuringARebalance(t *testing.T) {
 		check("CompletingRebalance")
 	})
 }
+
+// Retention has passed the offset of one group, and the other group has no offset in the partition.
+func TestGroupLeadsToTheFirstRecordThatIsLeft(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx := t.Context()
+		streamtest.CreateTopic(t, eng, "t", 2)
+		p := kit.Must(eng.NewProducer(ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+		for _, value := range numbered(5) {
+			kit.Must(p.ProduceSync(ctx, &stream.Record{Topic: "t", Value: []byte(value)}))(t)
+		}
+		kit.Check(t, eng.Admin().SetOffsets(ctx, "passed", stream.Offsets{{Topic: "t"}: {Offset: 1}}))
+		kit.Check(t, eng.Admin().SetOffsets(ctx, "elsewhere", stream.Offsets{{Topic: "t", Partition: 1}: {}}))
+		kit.Check(t, eng.Admin().DeleteRecords(ctx, map[stream.TopicPartition]int64{{Topic: "t"}: 3}))
+
+		h := localPage(eng, nil)
+		for _, group := range []string{"passed", "elsewhere"} {
+			shows(t, get(t, h, find(offsetLinks, get(t, h, "?group="+group))[0]), "value 3")
+		}
+	})
+}
