@@ -68,8 +68,8 @@ func TestAdminOfNewProtocolGroup(t *testing.T) {
 	})
 }
 
-// Explain shows the partitions in which a stopped group has records but no offset. So does the lag, unless the group has never had a
-// member.
+// Explain shows the partitions in which a stopped group has records but no offset. So does the lag, but a cluster cannot tell a group
+// that an operator has placed from one that uses Assign.
 func TestUncommittedPartitionsAreShown(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		ctx, a := t.Context(), c.Admin()
@@ -79,10 +79,10 @@ func TestUncommittedPartitionsAreShown(t *testing.T) {
 		gather(t, co, 2)
 		kit.Check(t, co.Commit(ctx))
 		kit.Check(t, co.Close(ctx))
-		kit.Check(t, a.SetOffsets(ctx, "assigned", stream.Offsets{tp("t", 0): {Offset: 2}}))
+		kit.Check(t, a.SetOffsets(ctx, "placed", stream.Offsets{tp("t", 0): {Offset: 2}}))
 		kit.Check(t, a.AddPartitions(ctx, "t", 3))
 		fill(t, c, tp("t", 1), 0, 5)
-		for group, lag := range map[string]int64{"g": 5, "assigned": 0} {
+		for group, lag := range map[string]int64{"g": 5, "placed": either[int64](c, 5, 0)} {
 			kit.Eq(t, "moved", len(kit.Must(a.ResetOffsets(ctx, group, stream.ToEnd()))(t)), 1)
 			kit.Eq(t, "lag of "+group, kit.Must(a.Groups(ctx, group))(t)[0].Lag[tp("t", 1)].Records, lag)
 			requireExplained(t, c, group, tp("t", 1), "a reset must name")

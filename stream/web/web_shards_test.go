@@ -64,7 +64,7 @@ func TestShardsOnSeveralInstances(t *testing.T) {
 
 		others := []http.Handler{localPage(eng, nil), localPage(connect(t, eng), nil), localPage(reader, nil)}
 		for _, h := range slices.Concat(instances, others) {
-			shows(t, read(t, h, "?processor=meter"), "Shards 3 Lag 4", "Dead letters 3", "Keys Clock 2 ")
+			shows(t, read(t, h, "?processor=meter"), "Shards 3 Lag 4", "Dead letters 3", "Records of state Clock 2 ")
 			shows(t, get(t, h, "?processor=meter"), `<progress value="4" max="4"`)
 			shows(t, read(t, h, "?list=processors"), " 4 0 3 ")
 		}
@@ -86,10 +86,10 @@ func TestShardsWithAHotOne(t *testing.T) {
 		_, stop := runShards(t, eng, "host", count)
 		sendToShard(t, eng, 17, "0", "1")
 		h := localPage(eng, nil)
-		shows(t, read(t, h, "?processor=meter"), "Keys Clock 17 stuck on events-17 offset 0 this instance 2 ", fmt.Sprint("Show all ", count))
+		shows(t, read(t, h, "?processor=meter"), "Records of state Clock 17 stuck on events-17 offset 0 this instance 2 ", fmt.Sprint("Show all ", count))
 		stop()
 		sendToShard(t, eng, 16, "1", "1", "1")
-		shows(t, read(t, h, "?processor=meter"), "Keys Clock 16 stopped none 3 ", "17 stopped none 2 ")
+		shows(t, read(t, h, "?processor=meter"), "Records of state Clock 16 stopped none 3 ", "17 stopped none 2 ")
 		kit.Eq(t, "first rows", strings.Count(read(t, h, "?processor=meter"), "stopped none"), 16)
 		kit.Eq(t, "all rows", strings.Count(read(t, h, "?processor=meter&shards=all"), "stopped none"), count)
 	})

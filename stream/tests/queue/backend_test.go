@@ -154,6 +154,7 @@ func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 	t, ctx := r.t, r.ctx
 	kit.Eq(t, "all names", kit.Must(cluster.AllQueueNames(ctx))(t), []string{"q"})
 	kit.Eq(t, "share group", kit.Must(cluster.IsShareGroup(ctx, "q"))(t), false)
+	kit.Is(t, errorOf(cluster.LastSequences(t.Context())), stream.ErrUnknownTopic)
 	kit.Eq(t, "slow link", cluster.IsLinkSlow(), false)
 	kit.Eq(t, "has a logger", cluster.Logger() != nil, true)
 	r.ok(cluster.PreferFullQueues(ctx))

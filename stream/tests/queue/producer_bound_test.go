@@ -148,8 +148,8 @@ func TestBacklogOfTheSlowestReader(t *testing.T) {
 		kit.Eq(t, "refused", m.ByTopic["lines"].Refused, 8)
 		kit.Eq(t, "bound", m.ByTopic["lines"].MaxBacklogBytes, backlogBound)
 		kit.Eq(t, "failed", r.client().Metrics().Producers[""].Failed, 0)
-		if lag := m.Groups["slow"].LagBytes; lag < 4*1000 || lag > 4*1100+5<<10 {
-			t.Errorf("a lag of %d bytes for 4 records", lag)
+		if lag := m.Groups["slow"].LagBytes; lag < 8*1000 || lag > 8*1100+10<<10 {
+			t.Errorf("a lag of %d bytes for 4 records in each partition", lag)
 		}
 	})
 }
