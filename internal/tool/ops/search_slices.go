@@ -31,7 +31,7 @@ func offsetsIn(spans []span) (offsets int64) {
 
 // run searches the spans, slice by slice. The slices get wider with their distance from anchor, as far as their offsets allow.
 func (s *searcher) run(ctx context.Context, left []span, anchor int64) error {
-	s.sortable = firstPiece * int64(len(left))
+	s.sortable = firstPiece * int64(min(len(left), maxSlicePieces))
 	for len(left) > 0 {
 		if err := cmp.Or(ctx.Err(), s.report()); err != nil {
 			return err

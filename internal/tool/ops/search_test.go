@@ -148,6 +148,30 @@ func TestSearchKeepsTheOrderOfTime(t *testing.T) {
 	}
 }
 
+// A search looks at its limits only after its first slice, so that slice must not grow with the number of partitions.
+func TestSearchOfManyPartitionsKeepsToItsLimit(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		const partitions = 4 * maxSlicePieces
+		streamtest.CreateTopic(t, e, "t", partitions)
+		p := kit.Must(e.NewProducer(t.Context(), stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(t)
+		for i := range partitions * firstPiece {
+			at := time.Now().Add(time.Duration(i)*time.Millisecond/2 - firstWidth*time.Millisecond)
+			p.Produce(t.Context(), &stream.Record{Topic: "t", Partition: int32(i % partitions), Timestamp: at, Value: []byte("value")}, nil)
+		}
+		kit.Check(t, p.Flush(t.Context()))
+
+		var last SearchStep
+		req := SearchRequest{Topic: "t", Text: []byte("absent"), MaxRecords: 1, MaxBytes: 1, MaxTime: time.Hour}
+		kit.Check(t, Search.Run(t.Context(), InProgram(e, new(noteList)), req, func(step SearchStep) error {
+			last = step
+			return nil
+		}))
+		if last.Next == nil || last.Next.Passed > maxSlicePieces*firstPiece {
+			t.Fatalf("with a limit of one byte, the search has read %d, and continues at %+v", last.Bytes, last.Next)
+		}
+	})
+}
+
 // A search finds each matching record once, whatever its limits, and from whichever step it is continued.
 func TestSearchAsAModel(t *testing.T) {
 	random := kit.Rand(t)
