@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -29,6 +30,7 @@ var (
 	nextLinks = regexp.MustCompile(`rel="next" href="([^"]*)"`)
 	rowLinks  = regexp.MustCompile(`class="record" href="([^"]*)"`)
 	forms     = regexp.MustCompile(`method="post" action="([^"]*)"`)
+	hidden    = regexp.MustCompile(`type="hidden" name="([^"]*)" value="([^"]*)"`)
 	titles    = regexp.MustCompile(`<h1>([^<]*)`)
 )
 
@@ -47,6 +49,18 @@ func request(ctx context.Context, method, address string) *http.Request {
 	r := httptest.NewRequestWithContext(ctx, method, "http://localhost:7070/runnel/", nil)
 	r.URL.RawQuery = strings.TrimPrefix(address, "?")
 	r.RemoteAddr = "127.0.0.1:5000"
+	return r
+}
+
+// answerTo returns the request with which a browser confirms the question on a page.
+func answerTo(ctx context.Context, page string) *http.Request {
+	form := url.Values{}
+	for _, match := range hidden.FindAllStringSubmatch(page, -1) {
+		form.Set(match[1], html.UnescapeString(match[2]))
+	}
+	r := request(ctx, http.MethodPost, find(forms, page)[0])
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Body = io.NopCloser(strings.NewReader(form.Encode()))
 	return r
 }
 

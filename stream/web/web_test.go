@@ -231,7 +231,7 @@ func TestChangesHitTheirSelection(t *testing.T) {
 			}
 			question := get(t, h, addresses[at])
 			shows(t, find(titles, question)[0], c.question)
-			r := request(t.Context(), http.MethodPost, find(forms, question)[0])
+			r := answerTo(t.Context(), question)
 			r.Header.Set("Sec-Fetch-Site", "same-origin")
 			w := serve(t, h, r)
 			kit.Eq(t, "status", w.Code, http.StatusSeeOther)

@@ -36,6 +36,7 @@ type jobChange struct {
 	question, sequel string
 	outcome          string
 	shortfall        string // why it has changed fewer jobs than its question has said
+	risks            string // the warning for jobs that have not been counted
 }
 
 // jobChanges has them by the value of the parameter change.
@@ -44,11 +45,13 @@ var jobChanges = map[string]jobChange{
 		ops.PlanRunJobsNow, ops.RunJobsNow, "Run %s now",
 		"They start as soon as a worker is free. Dead jobs begin again with their first attempt.", "Queued %s to run.",
 		"A job is left out if it has moved on since the question, or gives way to another job of its id.",
+		"The jobs may include dead ones whose deadline has passed. Such a job is only cancelled, and its undos run.",
 	},
 	"cancel": {
 		ops.PlanCancelJobs, ops.CancelJobs, "Cancel %s",
 		"They never run again, and running handlers are interrupted. Their undos run, and their children keep running.", "Cancelled %s.",
 		"A job is left out if it has moved on since the question.",
+		"The jobs may include dead undos. What such a job should reverse stays, and the undos that it has held back run.",
 	},
 }
 
@@ -150,6 +153,10 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 		return v.invalid
 	}
 
+	topics, err := v.topicsField()
+	if err != nil {
+		return err
+	}
 	request.Itemizes = true
 	sums, isExact, err := v.countJobs(change.plan, request)
 	if err != nil {
@@ -158,9 +165,13 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	planned := sums.Jobs
 	jobs := formatCount(planned, "job")
 	if places := sums.Places.String(); isExact && len(places) <= longestPlaces {
-		s.Hidden = append(s.Hidden, setting{"places", places}, setting{"asked", formatInt(planned)})
+		s.Hidden = append(s.Hidden, topics, setting{"places", places})
+		s.Address = v.here("asked", formatInt(planned)) // not in the form, so that the loss of that is noticed
 	} else {
 		jobs = "about " + jobs + " or more"
+		if planned == 0 {
+			jobs = "all matching jobs"
+		}
 		v.Notef("not all jobs could be counted one by one, so the change applies to all that match when you confirm it")
 	}
 	s.Title = fmt.Sprintf(change.question, jobs)
@@ -191,6 +202,9 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	}
 	for _, warning := range sums.Warnings {
 		s.Warnings = append(s.Warnings, capitalized(warning)+".")
+	}
+	if !isExact && (len(request.States) == 0 || request.States[0] == stream.JobDead) {
+		s.Warnings = append(s.Warnings, change.risks)
 	}
 	if len(request.States) == 0 && len(sums.ByState) > 0 {
 		s.Terms = append(s.Terms, setting{"states", formatStates(sums.ByState)})
@@ -254,6 +268,9 @@ func (v *visit) applyChange() error {
 	if err := v.request.ParseForm(); err != nil {
 		return inputError("the form cannot be read: " + err.Error())
 	}
+	if err := v.checkForm(); err != nil {
+		return err
+	}
 	switch {
 	case v.query.Has("schedule"):
 		return v.applyScheduleRun()
@@ -261,6 +278,28 @@ func (v *visit) applyChange() error {
 		return v.applyRepair()
 	}
 	return v.applyToQueue()
+}
+
+// topicsField returns the hidden field that ties the offsets of a question to the queue's topics as they are now.
+func (v *visit) topicsField() (setting, error) {
+	digest, _, err := one(v, ops.DigestTopics, ops.JobRequest{Group: ops.Text(v.name("queue"))})
+	return setting{"topics", digest}, err
+}
+
+// checkForm refuses an answer that could hit other jobs than those of its question.
+func (v *visit) checkForm() error {
+	form := v.request.PostForm
+	if v.query.Has("asked") && !form.Has("places") {
+		return inputError("nothing has changed, since the question's list of jobs has not arrived; open the question again")
+	}
+	if !form.Has("topics") {
+		return nil
+	}
+	topics, err := v.topicsField()
+	if err == nil && topics.Value != form.Get("topics") {
+		return inputError("nothing has changed, since the queue's topics have changed after the question; open the question again")
+	}
+	return err
 }
 
 func (v *visit) applyToQueue() error {
@@ -277,7 +316,7 @@ func (v *visit) applyToQueue() error {
 		return err
 	}
 
-	v.redirect(v.listOfButton() + "&" + link("done", name, "jobs", formatInt(jobs), "asked", v.request.PostForm.Get("asked"))[1:])
+	v.redirect(v.listOfButton() + "&" + link("done", name, "jobs", formatInt(jobs), "asked", v.query.Get("asked"))[1:])
 	return nil
 }
 

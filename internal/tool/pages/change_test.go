@@ -2,6 +2,7 @@ package pages
 
 import (
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -30,13 +31,63 @@ func TestChangeHitsOnlyTheJobsThatItsQuestionCounted(t *testing.T) {
 		s.requireJobs("older", "newer")
 
 		run := s.linkTo("?queue=q&state=dead", "Run all now")
+		action := s.actionOf(run)
 		form = s.ask(run)
 		kit.Must(s.queue.Jobs().Cancel(s.t.Context(), stream.JobFilter{ID: "newer"}))(s.t)
 		s.start("newest", "step:broken")
-		kit.Contains(s.t, s.answer(run, form), "Queued 1 of 2 jobs to run.", "has moved on")
+		kit.Contains(s.t, s.answer(action, form), "Queued 1 of 2 jobs to run.", "has moved on")
 		s.requireCalls("broken")
 
 		kit.Contains(s.t, s.confirm(cancel, "places", "q/0 x"), "400", "malformed")
+	})
+}
+
+// If the count takes too long, the question says that it promises less, and the change hits the later jobs too.
+func TestChangeWithoutACountHitsAllMatches(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.start("early", "shared reject:full")
+		s.start("other", "reject:full")
+		config := s.site.config
+		config.Hide = func(*stream.Record) { time.Sleep(2 * countingTime) }
+		s.site = New(config)
+
+		const cancel = "?queue=q&state=dead&key=shared&change=cancel"
+		s.sees(cancel, "Cancel all matching jobs?", "applies to all that match", "may include dead undos")
+		s.sees("?queue=q&state=dead&key=shared&change=run", "Run all matching jobs now?", "deadline has passed")
+		action, form := s.actionOf(cancel), s.ask(cancel)
+		s.start("late", "shared reject:full")
+		kit.Contains(s.t, s.answer(action, form), "Cancelled 2 jobs.")
+		s.requireJobs("other")
+	})
+}
+
+// A proxy or a middleware may drop the body of an answer. That must not widen the change to all matches.
+func TestChangeIsRefusedWithoutItsForm(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		s.start("counted", "reject:full")
+		action := s.actionOf("?queue=q&state=dead&change=cancel")
+		s.start("late", "reject:full")
+		kit.Contains(s.t, s.answer(action, nil), "400", "has not arrived")
+		s.requireJobs("counted", "late")
+	})
+}
+
+// In a topic that has been created again, the offsets of a question belong to other jobs.
+func TestChangeIsRefusedInARecreatedTopic(t *testing.T) {
+	eachShop(t, stream.QueueConfig{}, func(s *shop) {
+		forms := map[string]url.Values{}
+		for _, question := range []string{s.start("old", "reject:full") + "&change=cancel", "?queue=q&state=dead&change=cancel"} {
+			forms[question] = s.ask(question)
+		}
+		kit.Check(s.t, s.client.Admin().DeleteTopic(s.t.Context(), "q"))
+		kit.Check(s.t, s.client.Admin().CreateTopic(s.t.Context(), "q", stream.TopicConfig{Partitions: 1}))
+		time.Sleep(time.Minute)
+		s.start("new", "reject:full")
+
+		for question, form := range forms {
+			kit.Contains(s.t, s.answer(question, form), "400", "topics have changed")
+		}
+		s.requireJobs("new")
 	})
 }
 

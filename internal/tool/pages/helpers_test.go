@@ -241,6 +241,14 @@ func (s *shop) ask(question string, fields ...string) url.Values {
 	return form
 }
 
+var formAction = regexp.MustCompile(`method="post" action="([^"]*)"`)
+
+// actionOf opens a question, and returns the address to which a browser posts its form.
+func (s *shop) actionOf(question string) string {
+	s.t.Helper()
+	return html.UnescapeString(formAction.FindStringSubmatch(s.get(question))[1])
+}
+
 // confirm opens a question, answers it with names and values in turns, and returns the words of the screen that follows.
 func (s *shop) confirm(question string, fields ...string) string {
 	s.t.Helper()

@@ -90,13 +90,17 @@ func (v *visit) askAboutRepair(request ops.RepairRequest, reason string) error {
 	if err != nil {
 		return err
 	}
+	topics, err := v.topicsField()
+	if err != nil {
+		return err
+	}
 	queue := printableText(request.Group)
 	row := v.newJobRow(queue, job.Job)
 	dialog := repairDialogs[request.Action]
 	s := &questionScreen{
 		Crumbs:  []action{{"Queues", "?list=queues"}, {queue, link("queue", queue)}, {row.title(), row.Page}},
 		Address: v.here(), Back: v.placeOfButton(&request), Button: dialog.button, IsDestructive: dialog.isDestructive,
-		Fields: fieldsOf(&request), Hidden: []setting{tokenField()},
+		Fields: fieldsOf(&request), Hidden: []setting{tokenField(), topics},
 	}
 	s.Section = "queues"
 	s.Title = strings.NewReplacer("JOB", row.title(), "NAME", shortName(request.Name)).Replace(dialog.question)
