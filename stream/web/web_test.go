@@ -275,7 +275,7 @@ func FuzzQuery(f *testing.F) {
 	}
 	names := strings.Fields("list filter topic partition offset previous next before page members as search text key " +
 		"since from group queue state id error change done jobs asset job name message undo find schedule scheduler " +
-		"processor table kind records skip load error-text back asked")
+		"processor table kind records skip load error-text back asked repeat")
 	values := []string{
 		odd, "-1", "9223372036854775807", "-9223372036854775808", "2147483647", `"`,
 		"9223372036854775807,16,-1,9223372036854775807,-1", "0,1,-1,9223372036854775807,-1", "-1 -1 0 -1 t", "9223372036854775807 0 0 0 t",

@@ -47,6 +47,9 @@ func (t *Target) connect(ctx context.Context) (net.Conn, *json.Decoder, error) {
 	return nil, nil, err
 }
 
+// ErrLostConnection means that the running program may have got a request, and has not finished its reply.
+var ErrLostConnection = errors.New("lost the connection to the running program")
+
 // callSocket runs an operation through the socket.
 func callSocket[Result any](ctx context.Context, t *Target, op string, req any, each func(Result) error) error {
 	body, err := json.Marshal(req)
@@ -78,8 +81,7 @@ func callSocket[Result any](ctx context.Context, t *Target, op string, req any, 
 		switch {
 		case err != nil:
 			// The cause is not wrapped: its EPIPE must not look like that of standard output.
-			return cmp.Or(ctx.Err(), fmt.Errorf("lost the connection to the running program (%v); "+
-				"the command may have been carried out in part", err))
+			return cmp.Or(ctx.Err(), fmt.Errorf("%w (%v); the command may have been carried out in part", ErrLostConnection, err))
 		case r.Error != nil:
 			return r.Error
 		case r.Done:

@@ -316,7 +316,7 @@ func (v *visit) applyToQueue() error {
 		return err
 	}
 
-	v.redirect(v.listOfButton() + "&" + link("done", name, "jobs", formatInt(jobs), "asked", v.query.Get("asked"))[1:])
+	v.redirectAfterChange(v.listOfButton(), name, "jobs", formatInt(jobs), "asked", v.query.Get("asked"))
 	return nil
 }
 

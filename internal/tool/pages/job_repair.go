@@ -172,6 +172,6 @@ func (v *visit) applyRepair() error {
 	}
 
 	change := strings.TrimSuffix(string(request.Action), "-tree") // the outcome counts the jobs
-	v.redirect(v.placeOfButton(&request) + "&done=" + change + "&jobs=" + formatInt(jobs))
+	v.redirectAfterChange(v.placeOfButton(&request), change, "jobs", formatInt(jobs))
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/tool/ops"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -39,7 +40,7 @@ type changeResult struct {
 func (r *changeResult) mayHaveHadEffects() bool {
 	select {
 	case <-r.done:
-		return r.err == nil || r.jobs > 0 || errors.Is(r.err, stream.ErrOutcomeUnknown)
+		return r.err == nil || r.jobs > 0 || errors.Is(r.err, stream.ErrOutcomeUnknown) || errors.Is(r.err, ops.ErrLostConnection)
 	default:
 		return true
 	}
@@ -79,6 +80,7 @@ func (v *visit) once(change func() (jobs int, _ error)) (jobs int, _ error) {
 		defer close(result.done)
 		result.jobs, result.err = change()
 	} else {
+		v.isRepeat = true
 		<-result.done
 	}
 	return result.jobs, result.err

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/runnelmq/runnel/internal/tool/ops"
 )
@@ -11,7 +12,7 @@ import (
 // This file leads from a question back to the screen that had its button, and words the notice on that screen.
 
 // outcomeParameters say what a change has done. No link passes them on, and the script removes them from the browser's address.
-var outcomeParameters = []string{"done", "jobs", "asked"}
+var outcomeParameters = []string{"done", "jobs", "asked", "repeat"}
 
 // wayBack returns what a button appends to its address, so that its question can return to this screen. That is "" for the first page of a
 // queue's tab, which the button's state names already.
@@ -38,9 +39,28 @@ func (v *visit) redirect(address string) {
 	v.hasAnswered = true
 }
 
+// redirectAfterChange sends the browser to a screen, with the names and values from which that screen words its notice.
+func (v *visit) redirectAfterChange(screen, change string, details ...string) {
+	address := screen + "&" + link(append([]string{"done", change}, details...)...)[1:]
+	if v.isRepeat {
+		address += "&repeat=true"
+	}
+	v.redirect(address)
+}
+
 // outcome returns the notice about the change that has redirected the browser here. Its Word is "" if there is none. A notice either tells
 // of the past, or is shown only while it is true.
 func (v *visit) outcome() status {
+	notice := v.firstOutcome()
+	if v.query.Has("repeat") {
+		notice.Word = strings.TrimSpace(notice.Word + " This question had been answered already, so its change was not repeated.")
+		notice.Tone = "warning"
+	}
+	return notice
+}
+
+// firstOutcome returns the notice for the first copy of a form.
+func (v *visit) firstOutcome() status {
 	done := v.query.Get("done")
 	if change, selectsJobs := jobChanges[done]; selectsJobs {
 		return v.outcomeForJobs(change)

@@ -104,7 +104,7 @@ func (v *visit) applyScheduleRun() error {
 		return v.render(http.StatusConflict, "question", s)
 	}
 	if err == nil {
-		v.redirect(s.Back + "&done=tick")
+		v.redirectAfterChange(s.Back, "tick")
 	}
 	return err
 }

@@ -31,6 +31,7 @@ type visit struct {
 	overview    *ops.Overview // nil until loadOverview
 	invalid     error         // the first parameter that could not be read
 	hasAnswered bool
+	isRepeat    bool          // its form has made its change in an earlier visit
 	hasWaited   bool          // for logs that other programs write, so its time says little about its cost
 	undoLookups time.Duration // that newFoundRow has taken
 
