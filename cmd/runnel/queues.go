@@ -29,13 +29,13 @@ func queuesList(a *app) *cobra.Command {
 	c := dirCommand("list", `List queues, and count the jobs that they have not finished
 
 OPEN counts the jobs that are neither finished nor dead.
-CLIENTS counts the programs' queues and Kafka clients that have the queue open. In JSON, that number is "open".
+OPENED-BY counts the programs' queues and Kafka clients that have the queue open. In JSON, that number is "open".
 A record that the queue has not read yet counts as ready. 'runnel queues jobs' reads all first.
 Of a share group on Kafka, all unfinished jobs count as ready.`,
 		"runnel queues ./data",
 		func(dir string) error {
 			table := a.out.table("QUEUE", "OPEN", "PAUSED", "READY", "SCHEDULED", "HELD", "IN-WORK", "OVERRUNNING",
-				"WAITING", "DEAD", "OLDEST", "TOPICS", "CLIENTS")
+				"WAITING", "DEAD", "OLDEST", "TOPICS", "OPENED-BY")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
 				if q.IsShareGroup {
 					return table.row(jsonShareGroup{Queue: q}, q.Group, q.OpenJobs(), "", q.Ready, "", "", "", "", "", "",
@@ -80,7 +80,7 @@ func (a *app) printShareGroup(q ops.Queue) error {
 	err := a.out.result(jsonShareGroup{Queue: q}, "queue %s, a share group", q.Group)
 	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
 	line("topics", strings.Join(q.Topics, ","))
-	line("clients", q.Open)
+	line("opened by", q.Open)
 	line("open", q.OpenJobs())
 	line("oldest", notation.FormatAge(q.OldestMillis))
 	for _, s := range meta.QueueSettings {
@@ -127,7 +127,7 @@ func (a *app) printQueue(q ops.Queue) error {
 	err := a.out.result(q, "queue %s", q.Group)
 	line := func(name string, value any) { err = cmp.Or(err, a.printFact(name, value)) }
 	line("topics", strings.Join(q.Topics, ","))
-	line("clients", q.Open)
+	line("opened by", q.Open)
 	member := "Kafka client"
 	if q.Keeper != nil {
 		line("keeper", q.Keeper)

@@ -122,7 +122,7 @@ func (v *visit) describePause(s *confirmScreen, pause bool) error {
 	q, err := v.loadQueue()
 	waiting := formatCount(int(q.Backlog()-q.InWork+q.Scheduled), "waiting job")
 	s.Title = "Resume the queue"
-	s.Sequel = fmt.Sprintf("This lets %s start again.", waiting)
+	s.Sequel = fmt.Sprintf("This lets %s start again, each once it is due.", waiting)
 	if pause {
 		s.Title = "Pause the queue"
 		s.Sequel = fmt.Sprintf("This holds back %s and all new ones, also over restarts. It lets %s finish.",

@@ -229,6 +229,9 @@ func describeHotKey(r *Row) []string {
 	if !math.IsInf(limit, 1) {
 		finding += fmt.Sprintf(". Above %s in all they pile up, with any number of workers", chart.Rate(limit))
 	}
+	if load <= limit && !math.IsInf(limit, 1) {
+		finding += ", and they begin to wait well below that"
+	}
 	return []string{finding + "."}
 }
 
