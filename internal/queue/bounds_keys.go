@@ -122,6 +122,13 @@ func (q *Queue) readKeys(ctx context.Context, asked bound.KeyQuery, reading *bou
 type mainKey struct {
 	key   string // "": there was none
 	until time.Time
+	among openJobs // zero if the census has failed
+}
+
+// openJobs changes whenever a job is added or ends.
+type openJobs struct {
+	count   int64
+	logEnds int64 // their sum
 }
 
 const (
@@ -135,28 +142,37 @@ const (
 // nameMainKey adds the key that has most of the queue's open jobs, if there is one, to the error of a reading.
 func (q *Queue) nameMainKey(ctx context.Context, reading *bound.Reading) {
 	if !time.Now().Before(q.mainKey.until) {
-		q.mainKey = mainKey{}
 		if reading.Room > 0 {
-			return
-		}
-		busiest, steps, _ := q.Reader.BusiestKeys(ctx, 1) // the refusal is right without a key too
-		q.mainKey.until = time.Now().Add(time.Duration(steps) * restPerStep)
-		if len(busiest) > 0 && busiest[0].Jobs > q.countOpen()/2 {
-			key := busiest[0].Record.Key
-			q.mainKey.key = string(key[:min(len(key), maxMainKey)])
+			q.mainKey = mainKey{}
+		} else if open := q.countOpen(); open != q.mainKey.among { // a full queue at rest must not read its jobs again and again
+			q.mainKey = q.findMainKey(ctx, open)
 		}
 	}
 	reading.Full.Key = q.mainKey.key
 }
 
+func (q *Queue) findMainKey(ctx context.Context, open openJobs) mainKey {
+	busiest, steps, err := q.Reader.BusiestKeys(ctx, 1)
+	if err != nil {
+		return mainKey{} // the refusal is right without a key too
+	}
+	found := mainKey{until: time.Now().Add(time.Duration(steps) * restPerStep), among: open}
+	if len(busiest) > 0 && busiest[0].Jobs > open.count/2 {
+		key := busiest[0].Record.Key
+		found.key = string(key[:min(len(key), maxMainKey)])
+	}
+	return found
+}
+
 // countOpen takes the lock.
-func (q *Queue) countOpen() (open int64) {
+func (q *Queue) countOpen() (open openJobs) {
 	if q.ledger.Lock() != nil {
-		return 0
+		return openJobs{}
 	}
 	defer q.ledger.UnlockAndSave()
 	for _, p := range q.usablePartitions() {
-		open += stats.LoadOf(p).Open
+		open.count += stats.LoadOf(p).Open
+		open.logEnds += p.Bounds.End
 	}
 	return open
 }
