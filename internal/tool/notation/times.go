@@ -58,7 +58,7 @@ func ParseDuration(s string) (int64, error) {
 	case err != nil:
 		return 0, invalid
 	case maybeMonths.MatchString(s):
-		return 0, errors.New("M may mean months; write minutes like 6m, and days like 180d")
+		return 0, errors.New("the unit M may mean months; write minutes like 6m, and days like 180d")
 	case rest%time.Millisecond != 0:
 		return 0, errors.New("want whole milliseconds")
 	}
