@@ -53,14 +53,14 @@ type history struct {
 type modelGroup struct {
 	offsets       map[int]int64
 	hasSubscribed bool
-	hasAssigned   bool // a consumer with Assign has committed
+	assigned      map[int]bool // the partitions in which a consumer with Assign has committed since the group was placed
 }
 
 type jobCounts struct{ Ready, InWork, Retrying, Dead int64 }
 
 func (g *modelGroup) lag(ends []int64) (records int64) {
 	for partition, end := range ends {
-		if offset, isCommitted := g.offsets[partition]; isCommitted || g.hasSubscribed || !g.hasAssigned {
+		if offset, isCommitted := g.offsets[partition]; isCommitted || g.hasSubscribed || len(g.assigned) == 0 {
 			records += end - offset
 		}
 	}
@@ -84,7 +84,7 @@ func (h *history) group() (string, *modelGroup) {
 
 	name := fmt.Sprint("g", h.random.IntN(3))
 	if h.groups[name] == nil {
-		h.groups[name] = &modelGroup{offsets: map[int]int64{}}
+		h.groups[name] = &modelGroup{offsets: map[int]int64{}, assigned: map[int]bool{}}
 	}
 	return name, h.groups[name]
 }
@@ -119,7 +119,10 @@ func (h *history) addPartition() {
 
 func (h *history) reset() {
 	name, g := h.group()
-	_, offsets := h.place(g)
+	tp, offsets := h.place(g)
+	if !g.assigned[int(tp.Partition)] {
+		clear(g.assigned)
+	}
 	kit.Check(h.t, h.engine.Admin().SetOffsets(h.t.Context(), name, offsets))
 }
 
@@ -135,9 +138,9 @@ func (h *history) subscribe() {
 
 func (h *history) assign() {
 	name, g := h.group()
-	g.hasAssigned = true
 	c := kit.Must(h.engine.NewConsumer(h.t.Context(), stream.ConsumerConfig{Group: name, ManualCommit: true}))(h.t)
 	tp, offsets := h.place(g)
+	g.assigned[int(tp.Partition)] = true
 	kit.Check(h.t, c.Assign(tp))
 	kit.Check(h.t, c.CommitOffsets(h.t.Context(), offsets))
 	kit.Check(h.t, c.Close(h.t.Context()))

@@ -90,7 +90,7 @@ func (of *Offsets) commitOffsets(ctx context.Context, id group.Identity, cs []Co
 		if err := of.keepCommitTimes(id.Group, cs, now); err != nil {
 			return kafka.Certain(err)
 		}
-		if err := of.notePlacement(id.Group, now); err != nil {
+		if err := of.notePlacement(id.Group, cs, now); err != nil {
 			return kafka.Certain(err)
 		}
 	}

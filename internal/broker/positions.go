@@ -40,7 +40,7 @@ func (ga *GroupAdmin) Positions(d DescribedGroup) map[kafka.TopicPartition]int64
 	return positions
 }
 
-// onlyAssigns reports whether consumers have committed for a group without ever joining it.
+// onlyAssigns reports whether consumers have committed for a group since it was placed, without ever joining it.
 func (ga *GroupAdmin) onlyAssigns(d DescribedGroup) bool {
 	if d.ProtocolType == group.ConsumerProtocol {
 		return false
@@ -49,15 +49,19 @@ func (ga *GroupAdmin) onlyAssigns(d DescribedGroup) bool {
 	return selectionOf(sub).isEmpty() && slices.ContainsFunc(d.Offsets, func(o GroupOffset) bool { return o.Time > sub.PlacedAt })
 }
 
-// notePlacement lets onlyAssigns tell an operator's offsets from those of a consumer. Call it before the offsets are written.
-func (of *Offsets) notePlacement(name string, now int64) error {
-	offsets, err := of.b.meta.OffsetsOf(name)
-	if err != nil {
-		return ignoreDamage(err)
+// notePlacement lets onlyAssigns tell an operator's offsets from those of a consumer. Call it before the offsets are written. It reads
+// only those that are replaced, so that the cost of a call does not grow with the group.
+func (of *Offsets) notePlacement(name string, cs []Commit, now int64) error {
+	var newest int64
+	for _, c := range cs {
+		replaced, _, err := of.b.meta.Offset(c.Partition.id, name)
+		if err := ignoreDamage(err); err != nil {
+			return err
+		}
+		newest = max(newest, replaced.Time)
 	}
 	return of.b.Subscriptions.update(name, func(sub *meta.Subscription) {
-		isByConsumer := func(o meta.PartitionOffset) bool { return o.Time > sub.PlacedAt }
-		if selectionOf(*sub).isEmpty() && !slices.ContainsFunc(offsets, isByConsumer) {
+		if selectionOf(*sub).isEmpty() && newest <= sub.PlacedAt {
 			sub.PlacedAt = max(sub.PlacedAt, now)
 		}
 	})

@@ -23,7 +23,7 @@ type Subscription struct {
 	Resets map[TopicID]Reset `json:"resets,omitempty"`
 	// Removed has the topics in which offsets were deleted or have expired since a member last subscribed to them.
 	Removed map[TopicID]bool `json:"removed,omitempty"`
-	// PlacedAt is when an operator has last set offsets, in ms, if no consumer had committed for the group by then.
+	// PlacedAt is when an operator has last set offsets, in ms, without replacing one that a consumer had committed.
 	PlacedAt int64 `json:"placed_at,omitempty"`
 }
 
