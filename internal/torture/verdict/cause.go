@@ -42,10 +42,16 @@ func (q *inquiry) whyLost(record stream.Record) string {
 		return "The service has not sent the record again, although it is not stored. It commits no offsets, so it may keep its position " +
 			"outside of Kafka, and move that position too early. " + q.outboxAdvice()
 	}
-	if commit := q.earlyCommit(q.writing(), sent); commit != nil {
-		return q.whyPassedOver(sent, commit)
+	commit := q.earlyCommit(q.writing(), sent)
+	if commit == nil {
+		return ""
 	}
-	return ""
+	for _, later := range q.commits() { // the first early commit may have been for other records
+		if commit.Index < later.Index && later.Index < sent.Index {
+			commit = later
+		}
+	}
+	return q.whyPassedOver(sent, commit)
 }
 
 // describeFailure begins a sentence about a Produce request that has had no effect.
