@@ -29,6 +29,9 @@ type call struct {
 // reads the batches, and later ones add up a figure for each thousand offsets.
 const lagging = partitions | transactions
 
+// findsKeys are the dimensions of a call that names the keys with the most open jobs. It reads up to half a million jobs for that.
+const findsKeys = lagging | records
+
 var (
 	subject = stream.TopicPartition{Topic: "t"}
 	scratch = stream.TopicPartition{Topic: "scratch"}
@@ -201,7 +204,7 @@ var apiCalls = []call{
 	method("Groups,all", topics|lagging, func(w *world) ([]stream.GroupInfo, error) { return w.admin.Groups(w.ctx) }).
 		after((*world).readBacklog),
 	method("Explain", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "g") }),
-	method("Explain,queue", lagging, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }).
+	method("Explain,queue", findsKeys, func(w *world) ([]stream.Explanation, error) { return w.admin.Explain(w.ctx, "q") }).
 		after((*world).readBacklog),
 	method("ResetOffsets", partitions, func(w *world) (stream.Offsets, error) {
 		return w.admin.ResetOffsets(w.ctx, "g", stream.ToStart())
@@ -309,7 +312,7 @@ var commandCalls = []call{
 	commandLine("queues_remove-topic", constant, "queues remove-topic $DIR --group new$N --topic scratch").
 		after((*world).addFreshQueue),
 	commandLine("queues_list", topics|lagging, "queues $DIR"),
-	commandLine("queues_explain", lagging, "queues explain $DIR --group q"),
+	commandLine("queues_explain", findsKeys, "queues explain $DIR --group q"),
 	commandLine("queues_delete", topics|partitions, "queues delete $DIR --group new$N").after((*world).addFreshQueue),
 	commandLine("schedules_list", topics|lagging, "schedules $DIR"),
 	commandLine("schedules_jobs", topics|lagging, "schedules jobs $DIR --name tick").after((*world).addFreshWorkflow),
