@@ -13,6 +13,8 @@ type link struct {
 	service, target net.Conn
 	begin           func() End
 	cut             context.CancelFunc // ends the context of relay
+	// life is the proxy's context. A hook can see its end before the context of relay does.
+	life context.Context
 
 	mu struct {
 		sync.Mutex
@@ -52,8 +54,8 @@ func (l *link) pump(ctx context.Context, from, to net.Conn, passes func(chunk []
 	for {
 		n, err := from.Read(buffer)
 		if n > 0 {
-			// passes may hold the chunk until the service has crashed, so ctx is asked again.
-			if ctx.Err() != nil || !passes(buffer[:n]) || ctx.Err() != nil {
+			// passes may hold the chunk until the service has crashed, so that is asked afterwards.
+			if ctx.Err() != nil || !passes(buffer[:n]) || ctx.Err() != nil || l.life.Err() != nil {
 				l.cut()
 				return
 			}

@@ -107,12 +107,12 @@ func (p *Proxy) add(ctx context.Context, service net.Conn) {
 		reset(service)
 		return
 	}
-	ctx, cut := context.WithCancel(ctx)
-	l := &link{service: service, begin: p.hooks.Begin, cut: cut}
+	linkCtx, cut := context.WithCancel(ctx)
+	l := &link{service: service, begin: p.hooks.Begin, cut: cut, life: ctx}
 	p.mu.cuts[l] = cut
 	p.serving.Go(func() {
 		defer cut()
-		p.serve(ctx, l)
+		p.serve(linkCtx, l)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.mu.cuts, l)
