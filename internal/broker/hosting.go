@@ -12,6 +12,8 @@ type Hosting struct {
 	Recorder    meta.Recorder // gets the store's changes
 	HistoryGrew func() bool   // see queue.Options
 	Store       *meta.Store   // set by Open
+	// MayRaiseFormat is the store's meta.Options.RaiseFormat. It writes nothing, since the Recorder stores the number with the changes.
+	MayRaiseFormat func() bool
 }
 
 // IsCache reports whether the broker has Options.Hosting.

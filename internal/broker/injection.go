@@ -8,6 +8,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/witness"
 )
 
@@ -165,6 +166,9 @@ func (in *Injection) RepairNow() {
 		}
 	}
 }
+
+// Store returns the metadata store, for tests that act on it as the engine would.
+func (in *Injection) Store() *meta.Store { return in.b.meta }
 
 // FailStore stops the metadata store as a failed write does. It may be called inside a storage operation.
 func (in *Injection) FailStore(cause error) { in.b.meta.Fail(cause) }

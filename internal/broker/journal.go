@@ -24,8 +24,7 @@ type recovery struct {
 
 // openJournal writes back the journal of the last run, and prepares the journal of this run. Call it before the store is opened. A
 // segment that cannot be written fails only its partition.
-func (b *Broker) openJournal() error {
-	dir := b.o.dataDir()
+func (b *Broker) openJournal(dir datadir.Dir) error {
 	if vfs.IsVolatile(dir.FS) || b.IsCache() {
 		return nil // a sync costs nothing
 	}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/copies/backup"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
@@ -49,21 +50,26 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 	}
 	vfs.RemoveLeftovers(o.FS, o.Dir)
 	vfs.RemoveLeftovers(o.FS, path.Join(o.Dir, datadir.Topics))
-	if err := b.openJournal(); err != nil {
+	shared := o.dataDir() // the journal and the store both change RUNNEL, from different goroutines
+	shared.Editing = make(chans.Mutex, 1)
+	if err := b.openJournal(shared); err != nil {
 		return nil, err
 	}
 	s, err := meta.Open(meta.Options{
 		FS: o.FS, Dir: dir, Create: !made, Ballast: path.Join(o.Dir, datadir.FileBallast),
 		NeedsRecovery: b.repair.retrier.request, Corrupt: o.metaCorrupt, Journal: b.journal, CacheID: o.FS.CacheID(dir),
-		Recorder: b.storeRecorder(), IsCache: b.IsCache(), OffsetChanged: b.noteOffsetChange,
+		Recorder: b.storeRecorder(), IsCache: b.IsCache(), OffsetChanged: b.noteOffsetChange, RaiseFormat: b.formatRaiser(shared),
 	})
 	if err != nil {
 		return nil, err
 	}
-	if !made {
-		if err := o.dataDir().MarkMade(); err != nil {
-			return nil, errors.Join(err, s.Close())
-		}
+	if made {
+		err = o.inheritFormat(s)
+	} else {
+		err = shared.MarkMade()
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
 }

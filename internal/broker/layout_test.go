@@ -20,10 +20,13 @@ import (
 func TestPebbleFormatRisesWithTheVersion(t *testing.T) {
 	formats := map[string]uint64{
 		"runnel 1\n": 24,
+		"runnel 3\n": 24,
 	}
-	if want := formats[datadir.FormatLine]; uint64(meta.PebbleFormat) != want {
-		t.Fatalf("directories of %q have pebble's format %d, PebbleFormat is %d: raise the version in RUNNEL too",
-			datadir.FormatLine, want, uint64(meta.PebbleFormat))
+	for _, line := range []string{datadir.FormatLine, datadir.RaisedFormatLine} {
+		if want := formats[line]; uint64(meta.PebbleFormat) != want {
+			t.Errorf("directories of %q have pebble's format %d, PebbleFormat is %d: raise the version in RUNNEL too",
+				line, want, uint64(meta.PebbleFormat))
+		}
 	}
 }
 
@@ -89,7 +92,7 @@ func TestDirectoryWithoutItsParts(t *testing.T) {
 		sim := build(t)
 		f, err := sim.Open(path.Join(root, datadir.FileRunnel), 0)
 		kit.Check(t, err)
-		_, err = f.WriteAt([]byte("runnel 3"), 0)
+		_, err = f.WriteAt([]byte("runnel 4"), 0)
 		kit.Check(t, err)
 		kit.Check(t, f.Close())
 		if _, err := tryOpen(sim, Events{}); !errors.Is(err, kafka.ErrUnsupported) {

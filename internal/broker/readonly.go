@@ -131,10 +131,18 @@ func (o *Options) openCopyOfMeta(memFS vfs.FS, dir string, needsRecovery func())
 	if err != nil {
 		return nil, err
 	}
-	return meta.Open(meta.Options{
+	s, err := meta.Open(meta.Options{
 		FS: memFS, Dir: dir, Origin: o.metaDir(), Ballast: "/" + datadir.FileBallast,
 		NeedsRecovery: needsRecovery, Corrupt: o.metaCorrupt, NoCompactions: true, CacheID: o.FS.CacheID(o.metaDir()),
+		RaiseFormat: func() bool { return false }, // a backup or a move of this copy must keep the directory's format
 	})
+	if err != nil {
+		return nil, err
+	}
+	if err := o.inheritFormat(s); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
 }
 
 func copyDir(dst vfs.FS, to string, src vfs.FS, from string) error {

@@ -29,7 +29,9 @@ const journalPrefix = "JOURNAL."
 func isJournal(name string) bool { return strings.HasPrefix(path.Base(name), journalPrefix) }
 
 // namesJournal reports whether the text of RUNNEL says that the directory needs its journal.
-func namesJournal(text []byte) bool { return bytes.HasPrefix(text, []byte("runnel 2\n")) }
+func namesJournal(text []byte) bool {
+	return bytes.HasPrefix(text, []byte("runnel 2\n")) || bytes.HasPrefix(text, []byte("runnel 3\njournal "))
+}
 
 // needsJournal is namesJournal for a directory on a real disk.
 func needsJournal(dir string) bool {

@@ -124,10 +124,11 @@ func (w *journalModel) survey(im *image) error {
 	return nil
 }
 
-// checkNoJournal checks that a directory has format 1, durably, and no file of a journal. (J9)
+// checkNoJournal checks that a directory durably names no journal, and has no file of one. (J9)
 func checkNoJournal(disk *vfs.Sim, dir string) error {
 	text, err := readWhole(disk.Cut(vfs.Cut{}), path.Join(dir, kindRunnel))
-	if err != nil || !bytes.HasPrefix(text, []byte("runnel 1\n")) {
+	isPlain := bytes.HasPrefix(text, []byte("runnel 1\n")) || bytes.HasPrefix(text, []byte("runnel 3\nid "))
+	if err != nil || !isPlain {
 		return fmt.Errorf("J9: RUNNEL of %s is %q, error %v", dir, text, err)
 	}
 	files, err := disk.List(dir)

@@ -119,6 +119,9 @@ func (j *job) stage(runnel string) error {
 		}
 		j.restrict(j.dst.InStaging(datadir.FileBackup), privacy)
 	}
+	if j.src.Store.HasRaisedFormat() { // it may have risen between the reading of RUNNEL and the capture
+		runnel = datadir.Raised(runnel)
+	}
 	staged := datadir.Dir{FS: j.dst.FS, Path: j.dst.InStaging("")}
 	if err := staged.ReplaceRunnel(runnel); err != nil {
 		return err

@@ -55,7 +55,7 @@ func (d destination) lock(runnel string, update bool) (io.Closer, error) {
 func LockForRestore(dir datadir.Dir) (io.Closer, error) { return destination{dir}.lock("", false) }
 
 // check accepts a directory that is missing, empty or an unfinished copy. With update, it also accepts an unchanged
-// backup of the engine whose RUNNEL has the given text.
+// backup of the engine whose RUNNEL has the given text, apart from a rise of the format.
 func (d destination) check(runnel string, update bool) error {
 	info, err := d.FS.Stat(d.Path)
 	switch {
@@ -82,7 +82,7 @@ func (d destination) check(runnel string, update bool) error {
 		return errNotABackup
 	case err != nil:
 		return err
-	case have != runnel:
+	case datadir.Raised(have) != datadir.Raised(runnel):
 		return refuseDestination("is a backup of another engine")
 	}
 

@@ -33,7 +33,7 @@ func (w *Writer) claim(ctx context.Context, c chain, probation time.Duration) er
 		Run: w.run, Term: previous.Number + 1,
 		Rank: w.o.Rank, Lease: cmp.Or(probation, w.o.Lease).Milliseconds(), Probation: probation > 0, Rewind: w.o.Rewinds,
 		Version: previous.Version, AsOf: previous.AsOf, Incomplete: previous.Incomplete,
-		Sync: w.o.Sync && (previous.Sync || previous.Released),
+		Sync: w.o.Sync && (previous.Sync || previous.Released), isRaised: previous.isRaised,
 	}
 	if w.local.isInPlace() { // or else the original of a snapshot would take this run for one that its lock rules out
 		h.Continues = w.local.lineage.Prepared.Run
@@ -277,6 +277,9 @@ func (w *Writer) append(d *draft) (err error) {
 	}
 	if err != nil {
 		return err
+	}
+	if d.changes != nil || d.manifest != nil { // a heartbeat may come before Start
+		d.isRaised = d.isRaised || w.src.Store().HasRaisedFormat()
 	}
 	object := d.encode(d.inline)
 	inc, err := d.asStored(object)

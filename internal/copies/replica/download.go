@@ -363,7 +363,7 @@ func forEachParallel[E any](elements []E, width int, fn func(E) error) error {
 }
 
 // finish makes the directory an engine's, after catchUp. It returns the vfs.Info.ID of each file, by path.
-func (d *download) finish(engine string, m *manifest, how meta.Download, lineage meta.Lineage) (map[string]uint64, error) {
+func (d *download) finish(head *header, m *manifest, how meta.Download, lineage meta.Lineage) (map[string]uint64, error) {
 	ids := map[string]uint64{}
 	how.Ends = map[meta.PartitionID]int64{}
 	dirs := []string{d.dir.Join(datadir.Topics)}
@@ -396,7 +396,11 @@ func (d *download) finish(engine string, m *manifest, how meta.Download, lineage
 	if err := d.dir.FS.SyncDir(d.dir.Path); err != nil {
 		return nil, err
 	}
-	return ids, d.dir.ReplaceRunnel(datadir.RunnelOf(engine, true))
+	runnel := datadir.RunnelOf(head.Engine, true)
+	if head.isRaised {
+		runnel = datadir.Raised(runnel)
+	}
+	return ids, d.dir.ReplaceRunnel(runnel)
 }
 
 // stamp gives a file the modification time of its original, which retention may use, and returns its id.

@@ -142,7 +142,7 @@ func TestInvalidHeaders(t *testing.T) {
 	wantDamage(t, "pointer to an increment that is no base", f.restore(t))
 
 	f = newForgery()
-	f.put(incrementName(2), endObject([]byte(magic+"\x02i")))
+	f.put(incrementName(2), endObject([]byte(magic+"\x03i")))
 	kit.Eq(t, "a newer format is unsupported", errors.Is(f.restore(t), kafka.ErrUnsupported), true)
 }
 

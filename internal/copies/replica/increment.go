@@ -49,6 +49,10 @@ type header struct {
 	// At most one of these is set. Each holds JSON, compressed with zstd.
 	Changes  []extent `json:"changes,omitempty"`
 	Manifest []extent `json:"manifest,omitempty"`
+
+	// isRaised says that the envelope has raisedVersion. Each increment takes it over from the one before, so a reader that starts at
+	// any later base meets it.
+	isRaised bool
 }
 
 func (h *header) isClaim() bool                { return h.Term == h.Number }
@@ -100,6 +104,9 @@ func (h *header) encode(inline []byte) []byte {
 	text := marshal(h)
 	object := make([]byte, 0, envelopeHead+len(inline)+len(text)+8)
 	object = append(beginObject(object, kindIncrement), inline...)
+	if h.isRaised {
+		raiseObject(object)
+	}
 	object = append(object, text...)
 	return endObject(binary.BigEndian.AppendUint32(object, uint32(len(text))))
 }
@@ -121,6 +128,7 @@ func decodeIncrement(number int64, object []byte) (*increment, error) {
 	if err := json.Unmarshal(body[start:end], &inc.header); err != nil {
 		return nil, damaged(name, err.Error())
 	}
+	inc.isRaised = object[len(magic)] == raisedVersion
 	if inc.Number != number {
 		return nil, damaged(name, "it has another number than its name")
 	}

@@ -106,10 +106,16 @@ func pointersAmong(objects []remote.Object) (bases []basePointer) {
 //	| "RNLR" | version u8 | kind u8 | body | CRC-32 (IEEE) of all before, u32 |
 //	+--------+------------+---------+------+----------------------------------+
 const (
-	magic         = "RNLR"
-	formatVersion = 1
-	envelopeHead  = len(magic) + 2
-	maxBodyBytes  = remote.MaxObjectBytes - envelopeHead - crc32.Size
+	magic        = "RNLR"
+	envelopeHead = len(magic) + 2
+	maxBodyBytes = remote.MaxObjectBytes - envelopeHead - crc32.Size
+)
+
+// The versions of an object. Increments and data objects have raisedVersion once the metadata may have the forms of
+// meta.Store.RaiseFormat. The other kinds hold no metadata, and keep firstVersion.
+const (
+	firstVersion  = 1
+	raisedVersion = 2
 )
 
 type kind byte
@@ -126,8 +132,11 @@ const (
 
 // beginObject overwrites buf with the head of an object. The caller appends the body, and calls endObject.
 func beginObject(buf []byte, k kind) []byte {
-	return append(append(buf[:0], magic...), formatVersion, byte(k))
+	return append(append(buf[:0], magic...), firstVersion, byte(k))
 }
+
+// raiseObject gives an object raisedVersion, before endObject.
+func raiseObject(object []byte) { object[len(magic)] = raisedVersion }
 
 func endObject(object []byte) []byte {
 	return binary.BigEndian.AppendUint32(object, crc32.ChecksumIEEE(object))
@@ -145,9 +154,9 @@ func openObject(name string, object []byte, k kind) (body []byte, err error) {
 		return nil, damaged(name, "it is not an object of Runnel")
 	case crc32.ChecksumIEEE(object[:end]) != binary.BigEndian.Uint32(object[end:]):
 		return nil, damaged(name, "its checksum is wrong")
-	case object[len(magic)] != formatVersion:
-		return nil, fmt.Errorf("%w: object %s has format %d, and this release reads format %d; upgrade it",
-			kafka.ErrUnsupported, name, object[len(magic)], formatVersion)
+	case object[len(magic)] != firstVersion && object[len(magic)] != raisedVersion:
+		return nil, fmt.Errorf("%w: object %s has format %d, and this release reads up to format %d; upgrade it",
+			kafka.ErrUnsupported, name, object[len(magic)], raisedVersion)
 	case kind(object[len(magic)+1]) != k:
 		return nil, damaged(name, "it is of another kind")
 	}

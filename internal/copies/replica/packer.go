@@ -116,6 +116,9 @@ func (p *packer) send(f *filling) error {
 	size := len(object) - envelopeHead
 	f.object = nil
 	f.sentAny = true
+	if p.w.src.Store().HasRaisedFormat() {
+		raiseObject(object)
+	}
 	if err := p.acquireSlot(); err != nil {
 		return err
 	}

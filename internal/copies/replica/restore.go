@@ -91,6 +91,6 @@ func restore(ctx context.Context, o RestoreOptions, f *follower) (r Restored, er
 	}
 	how := meta.Download{Outdated: head.Version != meta.Version{}, Time: r.Time}
 	lineage := meta.Lineage{Chain: head.Chain, Origin: head.Version, Rewound: f.stopped}
-	_, err = d.finish(head.Engine, f.manifest, how, lineage)
+	_, err = d.finish(head, f.manifest, how, lineage)
 	return r, err
 }

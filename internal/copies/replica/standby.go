@@ -475,6 +475,6 @@ func (s *standby) finishDownload(w *Writer, previous *header) (err error) {
 	}
 	head, m := w.current()
 	lineage := meta.Lineage{Chain: head.Chain, Prepared: meta.Version{Run: w.run}, Origin: previous.Version, Place: s.local.place}
-	w.downloaded, err = s.download.finish(head.Engine, m, how, lineage)
+	w.downloaded, err = s.download.finish(&head, m, how, lineage)
 	return err
 }

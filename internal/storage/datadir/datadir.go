@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
@@ -44,6 +45,8 @@ type Dir struct {
 	Path string
 	// Staged has the entries that Part finds in the staging directory; see WithStagedParts.
 	Staged []string
+	// Editing is held while RUNNEL is read and replaced. It may be nil if only one goroutine changes the file.
+	Editing chans.Mutex
 }
 
 // Join returns the path of an entry of the directory.

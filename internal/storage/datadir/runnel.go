@@ -19,9 +19,8 @@ import (
 // says "meta new" before the store is created and "meta made" afterwards. So a store that is missing later is known to
 // be lost, while a crash in between only restarts the creation.
 const (
-	FormatLine = "runnel 1\n"
-	metaNew    = "meta new\n"
-	metaMade   = "meta made\n"
+	metaNew  = "meta new\n"
+	metaMade = "meta made\n"
 )
 
 // Texts of RUNNEL in the destination of a backup. Versions without backups refuse both as unknown formats.
@@ -97,14 +96,15 @@ func (d Dir) CheckRunnel() (made, known bool, err error) {
 // parseRunnel parses the text of RUNNEL. known is false if the text is torn, damaged or something else.
 func parseRunnel(text string) (made, known bool, err error) {
 	_, text = SplitJournal(text)
-	switch ours := strings.HasPrefix(text, FormatLine); {
+	// In format 3, only the second line tells whether a journal is needed, so that line must not be passed over.
+	switch ours := strings.HasPrefix(text, FormatLine) || strings.HasPrefix(text, RaisedFormatLine+"id "); {
 	case ours && strings.HasSuffix(text, metaMade):
 		return true, true, nil
 	case ours && strings.HasSuffix(text, metaNew):
 		return false, true, nil
 	case text == RunnelUnfinished, text == RunnelSuperseded:
 		return false, false, CheckCopyFinished(text)
-	case strings.HasPrefix(text, journalFormatLine):
+	case strings.HasPrefix(text, journalFormatLine), IsRaised(text):
 		return false, false, nil // its next line is damaged
 	case !ours && strings.HasPrefix(text, "runnel "):
 		line, _, _ := strings.Cut(text, "\n")
@@ -115,9 +115,9 @@ func parseRunnel(text string) (made, known bool, err error) {
 
 // UnknownFormat is the error for a RUNNEL with this first line.
 func UnknownFormat(line string) error {
-	return fmt.Errorf("%w: the directory has format %q, this version reads %q and %q; "+
+	return fmt.Errorf("%w: the directory has format %q, this version reads %q to %q; "+
 		"use the newer Runnel that has written it, or restore a backup from before that",
-		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(journalFormatLine))
+		kafka.ErrUnsupported, line, strings.TrimSpace(FormatLine), strings.TrimSpace(RaisedFormatLine))
 }
 
 // An engine id that begins with clusterTag is also the directory's cluster id. Directories of earlier versions have engine ids
@@ -169,11 +169,20 @@ func (d Dir) ClusterID() (string, error) {
 
 // MarkMade durably notes in RUNNEL that the store exists.
 func (d Dir) MarkMade() error {
+	return d.editRunnel(func(text string) string { return strings.TrimSuffix(text, metaNew) + metaMade })
+}
+
+// editRunnel replaces RUNNEL by what edit makes of its text.
+func (d Dir) editRunnel(edit func(text string) string) error {
+	if d.Editing != nil {
+		d.Editing.Lock()
+		defer d.Editing.Unlock()
+	}
 	text, err := ReadText(d.FS, d.Join(FileRunnel))
 	if err != nil {
 		return err
 	}
-	return d.ReplaceRunnel(strings.TrimSuffix(text, metaNew) + metaMade)
+	return d.ReplaceRunnel(edit(text))
 }
 
 // ReplaceRunnel replaces RUNNEL, atomically and durably.

@@ -18,6 +18,9 @@ func FuzzRunnelFile(f *testing.F) {
 	f.Add([]byte(FormatLine+id+metaMade), true)
 	f.Add([]byte(FormatLine+id+metaNew), false)
 	f.Add([]byte("runnel 2\n"+id+metaMade), true)
+	f.Add([]byte(RaisedFormatLine+id+metaMade), true)
+	f.Add([]byte(RaisedFormatLine+"journal 8000000000000001\n"+id+metaMade), true)
+	f.Add([]byte("runnel 4\n"+id+metaMade), true)
 	f.Add([]byte(FormatLine), true)
 	f.Add([]byte("runnel"), false)
 	f.Add(make([]byte, 64), true)
@@ -43,7 +46,7 @@ func FuzzRunnelFile(f *testing.F) {
 		made, err := d.EnsureRunnel()
 		switch {
 		case errors.Is(err, kafka.ErrUnsupported):
-			if !strings.HasPrefix(string(text), "runnel ") || strings.HasPrefix(string(text), FormatLine) {
+			if !strings.HasPrefix(string(text), "runnel ") || IsRaised(Raised(string(text))) {
 				t.Fatalf("%q: %v", text, err)
 			}
 			return
@@ -54,7 +57,7 @@ func FuzzRunnelFile(f *testing.F) {
 			return
 		case err != nil:
 			t.Fatalf("%q: %v", text, err)
-		case made && !strings.HasPrefix(string(text), FormatLine):
+		case made && !IsRaised(Raised(string(text))):
 			t.Fatalf("%q: made", text)
 		case made:
 			return

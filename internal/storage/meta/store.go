@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/guard"
 	"github.com/runnelmq/runnel/internal/storage/journal"
@@ -49,6 +50,9 @@ type Options struct {
 	Recorder Recorder
 	// IsCache says that no commit has to be durable, because the Recorder keeps the changes. CommitNoWait must not be used then.
 	IsCache bool
+	// RaiseFormat makes earlier releases refuse the data, and reports whether it has. Calls are not concurrent, and none follows a
+	// success. nil always succeeds, and is for a store that writes no job tables or that no other release will read.
+	RaiseFormat func() bool
 }
 
 // Store is the open key space. All methods are safe for concurrent use. After Close, reads and writes return
@@ -83,6 +87,7 @@ type Store struct {
 
 	offsetIndex offsetIndex
 	journalling journalling
+	format      formatState
 }
 
 // Open opens the store.
@@ -90,6 +95,7 @@ func Open(o Options) (*Store, error) {
 	s := &Store{o: o, ballast: ballast{fs: o.FS, name: o.Ballast}}
 	s.o.Origin = cmp.Or(o.Origin, o.Dir)
 	s.journalling.journal = o.Journal
+	s.format.trying = make(chans.Mutex, 1)
 	s.damage.Store(new(damageList))
 	if err := s.ballast.fill(); err != nil {
 		s.requestRecovery() // the store itself may fit

@@ -17,11 +17,14 @@ type TopicCopy struct {
 // TranslateQueue writes a queue to dst, with its offsets translated for the copies of its topics. dst must not have the queue
 // yet. It reads the queue from a snapshot, and its memory does not grow with the number of jobs. The queue must have read all
 // records, and have a floor in each partition. Not synced. After an error, dst may have some of the jobs, but it does not have
-// the queue.
+// the queue. dst inherits a raised format, so it must be a cache.
 func (s *Store) TranslateQueue(ctx context.Context, dst *Store, name string, copies map[TopicID]TopicCopy) error {
 	return s.read(func(db database) error {
 		source := snapshotStore{store: s, damage: s.knownDamage(), snapshot: db.NewSnapshot()}
 		defer source.snapshot.Close()
+		if s.HasRaisedFormat() {
+			dst.InheritRaisedFormat()
+		}
 		t := queueTranslation{source: source, dst: dst, name: name, copies: copies}
 		return t.run(ctx)
 	})

@@ -32,6 +32,8 @@ const (
 	fileCleared = "cleared" // in new/: all old files are moved
 	fileReport  = "report.txt"
 
+	// interruptedText is the same in all formats. The repair of an earlier release would take any other line for damage, and write
+	// format 1. With this one it reads the journal, and stops if that has a format which it does not know.
 	interruptedText = "runnel 1, but %s was interrupted: run runnel repair --apply\n"
 )
 

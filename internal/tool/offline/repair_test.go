@@ -157,7 +157,7 @@ func TestLostManifest(t *testing.T) {
 
 // Repair leaves a newer format and an unfinished backup alone.
 func TestForeignStates(t *testing.T) {
-	for _, text := range []string{"runnel 3\n", "runnel unfinished copy\n", "runnel switching to backup.new\n"} {
+	for _, text := range []string{"runnel 4\n", "runnel unfinished copy\n", "runnel switching to backup.new\n"} {
 		d := newDisk(t)
 		d.write("data/RUNNEL", []byte(text))
 		ops := d.Ops()

@@ -185,8 +185,8 @@ func (s *survey) run() error {
 }
 
 var (
-	validRunnel = regexp.MustCompile(`^runnel 1\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
-	otherFormat = regexp.MustCompile(`^runnel ([3-9]|[1-9]\d+)\n`)
+	validRunnel = regexp.MustCompile(`^runnel [13]\nid [0-9a-f]{32}\nmeta (made|new)\n$`)
+	otherFormat = regexp.MustCompile(`^runnel ([4-9]|[1-9]\d+)\n`)
 )
 
 // readRunnel returns the text of RUNNEL, "" if it is missing. It refuses a directory that is not an engine's.
@@ -240,7 +240,7 @@ func (s *survey) checkRunnel() (more bool, err error) {
 		return false, nil
 	case !validRunnel.MatchString(s.runnelText):
 		s.report(f)
-		s.runnelText = datadir.NewRunnel(true)
+		s.runnelText = datadir.Raised(datadir.NewRunnel(true)) // the lost number may have been the highest
 	}
 	return strings.HasSuffix(s.runnelText, "made\n"), nil
 }

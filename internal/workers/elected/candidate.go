@@ -145,7 +145,7 @@ func (c *candidate) runGeneration() error {
 
 // wantsElection reports whether a new election might choose differently than when this instance joined.
 func (c *candidate) wantsElection(joined time.Time) bool {
-	if _, isWorker := c.link.role(); isWorker != c.offered.isWorker || c.hasOutdatedFailures() {
+	if c.link.runsJobs() != c.offered.isWorker || c.hasOutdatedFailures() {
 		return true
 	}
 	if c.offered.isWorker && !c.offered.isFit && c.link.isRefused() {
@@ -178,6 +178,7 @@ func (c *candidate) beginTerm() {
 	l := c.link
 	t := newTerm(context.Background(), l.site)
 	t.mayDecline = c.failedTerms == 0 // an instance that is chosen despite a failure is the best that is left
+	t.runsJobs = l.runsJobs
 	c.term = t
 	c.termBegan = time.Now()
 	c.published = ""

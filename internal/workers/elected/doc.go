@@ -26,6 +26,7 @@
 //   - A term that has ended is not resumed. The instance begins another only after the group has chosen it anew. Only its first
 //     term can begin before the election.
 //   - A keeper is newer than an instance that has the queue open only if it runs jobs, or that instance has failed as the keeper.
+//   - Only a keeper that runs jobs raises the format of the state. Every later keeper keeps it.
 //   - The topic of the calls is created last and deleted first. While it exists, a missing state is an error.
 //
 // Not guaranteed: a record behind an open transaction is copied only when that has ended, so lookups wait for it.

@@ -264,6 +264,11 @@ func (l *link) role() (isOpen, isWorker bool) {
 	return l.mu.open > 0, l.mu.isWorker
 }
 
+func (l *link) runsJobs() bool {
+	_, isWorker := l.role()
+	return isWorker
+}
+
 // isRefused reports whether the client is connected to a keeper of another version.
 func (l *link) isRefused() bool {
 	l.mu.Lock()

@@ -45,7 +45,8 @@ type term struct {
 	keeper    *keeper.Server
 	server    *server
 
-	storedTopics  []string // of the queue, until that is loaded
+	storedTopics  []string    // of the queue, until that is loaded
+	runsJobs      func() bool // of this instance; nil in an import and a view
 	isImport      bool
 	isView        bool
 	mayDecline    bool          // it fails before its claim if the history does not fit, and another instance stands for keeper
@@ -129,7 +130,9 @@ func (t *term) openEngine() (err error) {
 			t.Logger.Warn("cannot remove the cache of the queue", "queue", t.queue, "error", err)
 		}
 	})
-	hosting := &broker.Hosting{Host: host{&t.mirror, t.output}, Recorder: t.writer, HistoryGrew: t.noteHistoryGrowth}
+	hosting := &broker.Hosting{
+		Host: host{&t.mirror, t.output}, Recorder: t.writer, HistoryGrew: t.noteHistoryGrowth, MayRaiseFormat: t.mayRaiseFormat,
+	}
 	if t.engine, err = t.openCache(dir, hosting); err != nil {
 		return err
 	}
@@ -137,6 +140,9 @@ func (t *term) openEngine() (err error) {
 	t.store = hosting.Store
 	return nil
 }
+
+// mayRaiseFormat reports whether this instance runs jobs. A tool or an enqueuer must not lock out the workers of an earlier release.
+func (t *term) mayRaiseFormat() bool { return t.runsJobs != nil && t.runsJobs() }
 
 // rebuild fills the cache from the state topic, claims the topic, and starts the writer. It reads before it claims, so that the
 // previous keeper can serve for most of that time.

@@ -24,6 +24,7 @@
 //   - Entries are numbered across all terms, and each names the last confirmed one. So a reader notices one that is missing
 //     before the last two appends.
 //   - The log begins with the queue's creation, or has a whole rewrite. Any other log is ErrIncomplete, and never an empty queue.
+//   - From the first entry with the raised format on, all entries and decisions that count have it.
 //   - No two records have the same key, so compaction removes none.
 //
 // Not guaranteed: if the cluster loses the end of the log, the writer stops, and the next one begins at an earlier state.

@@ -218,6 +218,9 @@ func (r *Reader) add(record *stream.Record) error {
 	if err != nil {
 		return err
 	}
+	if h.isRaised { // even a void record counts, since it stops an earlier release too
+		r.store.InheritRaisedFormat()
+	}
 	r.count(h.kind, int64(len(record.Value))+recordOverhead)
 	switch {
 	case h.kind == kindCreation && record.Offset == 0:

@@ -203,7 +203,7 @@ func TestRebuildThatStandsStill(t *testing.T) {
 func TestLaterFormat(t *testing.T) {
 	log := newLog(t)
 	k := takeOver(t, log)
-	kit.Check(t, k.produce([]stream.Record{{Key: append([]byte(magic), format+1)}}))
+	kit.Check(t, k.produce([]stream.Record{{Key: append([]byte(magic), raisedFormat+1)}}))
 	kit.Says(t, k.confirm(), ErrReplaced, "")
 	_, err := tryTakeOver(t, log)
 	kit.Says(t, err, kafka.ErrUnsupported, "later Runnel")

@@ -27,8 +27,10 @@ type Log interface {
 
 const (
 	magic = "runnel.state"
-	// format also covers the keys and values of the store. It rises with any change that an earlier release would misread.
-	format = 1
+	// The format of a record also covers the keys and values of the store. Entries and decisions have raisedFormat once the store may
+	// have the forms of meta.Store.RaiseFormat. A creation and a claim hold nothing of the store, and keep firstFormat.
+	firstFormat  = 1
+	raisedFormat = 2
 	// partBytes fits into the smallest request that a client can be limited to.
 	partBytes = 64 << 10
 	// recordOverhead is about what a record in a batch of its own takes beside its value.
@@ -70,6 +72,7 @@ type header struct {
 	part, parts int64
 	confirmed   int64 // the last entry that the writer knew to be in the log
 	extract     extract
+	isRaised    bool // it has raisedFormat
 }
 
 func (h *header) fields() [7]*int64 {
@@ -87,7 +90,10 @@ func (h header) encode() []byte {
 		laterKind = h.kind
 		h.kind = kindChanges
 	}
-	key := append([]byte(magic), format)
+	key := append([]byte(magic), firstFormat)
+	if h.isRaised {
+		key[len(magic)] = raisedFormat
+	}
 	for _, field := range h.fields() {
 		key = binary.AppendVarint(key, *field)
 	}
@@ -108,9 +114,10 @@ func headerOf(r *stream.Record) (h header, err error) {
 	if !ok || len(rest) == 0 {
 		return header{}, nil
 	}
-	if rest[0] != format {
-		return header{}, fmt.Errorf("%w: offset %d has the format %d of a later Runnel, and this program reads %d; upgrade it",
-			kafka.ErrUnsupported, r.Offset, rest[0], format)
+	h.isRaised = rest[0] == raisedFormat
+	if rest[0] != firstFormat && !h.isRaised {
+		return header{}, fmt.Errorf("%w: offset %d has the format %d of a later Runnel, and this program reads up to %d; upgrade it",
+			kafka.ErrUnsupported, r.Offset, rest[0], raisedFormat)
 	}
 	rest = rest[1:]
 	read := func(field *int64) {

@@ -230,7 +230,7 @@ func (w *Writer) append(c *commit) error {
 	var begin, changeBytes, pieceBytes int
 	drop := -1
 	w.mu.Lock()
-	h := header{term: w.term, confirmed: w.serial, extract: w.mu.extract}
+	h := header{term: w.term, confirmed: w.serial, extract: w.mu.extract, isRaised: w.store.HasRaisedFormat()}
 	w.mu.Unlock()
 	for _, e := range c.entries {
 		if e.kind == kindBegin || e.kind == kindExtractBegin {
@@ -312,7 +312,8 @@ func (w *Writer) isOfSuccessor(r *stream.Record) bool {
 func (w *Writer) Decide(b *meta.Batch, produce func([]stream.Record) error, commit func() error) error {
 	w.deciding <- struct{}{}
 	defer func() { <-w.deciding }()
-	if err := produce(header{kind: kindDecision, term: w.term, serial: rand.Int64()}.records(b.Changes())); err != nil {
+	h := header{kind: kindDecision, term: w.term, serial: rand.Int64(), isRaised: w.store.HasRaisedFormat()}
+	if err := produce(h.records(b.Changes())); err != nil {
 		return err
 	}
 	if err := w.Confirm(w.ctx); err != nil {

@@ -112,7 +112,7 @@ func TestClientWithoutTheOption(t *testing.T) {
 func TestStateOfALaterRelease(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.ok(r.open(plain).Close())
-		r.produce(stream.Record{Topic: stateTopic, Key: []byte("runnel.state\x02")})
+		r.produce(stream.Record{Topic: stateTopic, Key: []byte("runnel.state\x03")})
 		kit.Says(r, r.connect().tryOpen(plain), stream.ErrUnsupported, "later Runnel")
 	})
 }
