@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -23,11 +24,13 @@ func (q *Queue) write() error {
 		return err
 	}
 	b := q.ledger.Store.NewBatch()
-	staged := q.stage(b)
+	staged, err := q.stage(b)
 	q.totals.Counts.Syncs++
 
 	q.ledger.Unlock()
-	err := precede(b, staged.ends)
+	if err == nil {
+		err = precede(b, staged.ends)
+	}
 	if err == nil {
 		err = b.Commit(true)
 	}
@@ -68,8 +71,8 @@ type stagedChanges struct {
 	ends          []logEnd     // the records that the changes may refer to, and that are not known to be durable
 }
 
-// stage adds all changes to b.
-func (q *Queue) stage(b *meta.Batch) *stagedChanges {
+// stage adds all changes to b. After an error, b must not be committed, and the changes have to be undone.
+func (q *Queue) stage(b *meta.Batch) (_ *stagedChanges, err error) {
 	q.leases.UpdateLongerLease()
 	q.ledger.UpdateStoredClock()
 	staged := &stagedChanges{settings: q.ledger.AreSettingsUnsaved, removedTopics: len(q.removedTopics)}
@@ -86,12 +89,27 @@ func (q *Queue) stage(b *meta.Batch) *stagedChanges {
 		if t.Jobs.IsFull() {
 			q.ledger.OutdateSpace()
 		}
-		for _, table := range b.StageJobs(t.Jobs) {
+		dropLostNotes(t)
+		tables, stageErr := b.StageJobs(t.Jobs)
+		err = cmp.Or(err, stageErr)
+		for _, table := range tables {
 			own(t.Partitions[table.Partition()]).stageFloor(b, staged)
 		}
 	}
 	q.ledger.AreSettingsUnsaved = false
-	return staged
+	return staged, err
+}
+
+// dropLostNotes keeps a checkpoint from storing the notes of records that a log has lost. Until a partition is attached, only the store
+// knows of such a loss. Only the first checkpoint after loading can find young notes there.
+func dropLostNotes(t *ledger.Topic) {
+	for _, table := range t.Jobs.ReplayedWithNotes() {
+		if p := own(t.Partitions[table.Partition()]); !p.IsAttached {
+			if next, err := p.storedNext(); err == nil {
+				table.DropYoungNotesFrom(next)
+			}
+		}
+	}
 }
 
 func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {

@@ -95,7 +95,7 @@ func (p *partition) openTable() error {
 	}
 	if isLost {
 		// A repair has found that the table has lost keys. So the stored state is not used, and attach restarts the partition.
-		p.Table = p.Topic.Jobs.Open(p.TP.Partition, lostFrom, nil)
+		p.Table = p.Topic.Jobs.OpenLost(p.TP.Partition, lostFrom)
 		return nil
 	}
 	floor, runs, err := q.ledger.Store.QueueState(p.ID, q.ledger.Name)
@@ -214,6 +214,7 @@ func (p *partition) cleanerPoint() int64 {
 
 // dropJobsFrom forgets the jobs from the offset end on, because the log has lost their records; see meta.Store.ClampQueues.
 func (p *partition) dropJobsFrom(end int64) error {
+	p.Table.DropYoungNotesFrom(end)
 	for {
 		// A finished span leaves the index, so each scan can begin at the same offset.
 		spans, err := p.Table.Scan(jobtable.ByOffset, jobtable.Entry{Offset: end}, p.Queue.Limits.Chunk)

@@ -23,7 +23,9 @@ var DefaultLimits = Limits{
 // TinyLimits returns limits of about that size, for tests. A few records then exercise the same code as a long backlog.
 func TinyLimits(size int) Limits {
 	return Limits{
-		Table:  jobtable.Limits{HeadLength: size, YoungKeys: 4 * size, DeltaBytes: 64 * size},
+		Table: jobtable.Limits{
+			HeadLength: size, YoungKeys: 4 * size, DeltaBytes: 64 * size, CacheBytes: 256 * size, PageBytes: 32 * size, PagedChanges: 2,
+		},
 		Budget: size, Chunk: size, CacheBytes: size, Credit: int64(size),
 	}
 }

@@ -45,7 +45,8 @@ func (q *Queue) dropCachesIfIdle() {
 			continue
 		}
 		t.Jobs.DropCaches()
-		if t.Jobs.YoungKeys() > IdleYoungKeys && !q.IsReadOnly && t.Jobs.RequestCheckpoint() {
+		isWorthIt := t.Jobs.YoungKeys() > IdleYoungKeys || t.Jobs.HasOldNotes()
+		if isWorthIt && !q.IsReadOnly && t.Jobs.RequestCheckpoint() {
 			q.MarkUnsaved(t)
 			q.CommitWithin(0)
 			q.uses++ // the checkpoint fills the heads again

@@ -1,5 +1,7 @@
 package jobtable
 
+import "slices"
+
 // buffer holds the uncommitted changes of the keys that deltas do not describe: a table's notes, links, vouchers and history ids,
 // and a topic's mail. Each commit writes these keys directly. Until a commit of a change has succeeded, reads find the change
 // here.
@@ -81,12 +83,11 @@ func (b *buffer) hasChangeIn(from, to string) (found bool) {
 // stage adds the changes to a batch.
 func (b *buffer) stage(batch Batch) {
 	b.staged = b.serial
+	prefix := b.draft.prefix
+	key := slices.Clip(prefix)
 	b.changes.each(func(c change) bool {
-		if c.deleted {
-			batch.Delete(b.draft.storedKey(c.key))
-		} else {
-			batch.Set(b.draft.storedKey(c.key), c.value)
-		}
+		key = append(key[:len(prefix)], c.key...)
+		c.addTo(batch, key)
 		return true
 	})
 }

@@ -78,6 +78,7 @@ type Link struct {
 
 // SetLink gives the job at an offset a parent.
 func (t *Table) SetLink(offset int64, l Link) {
+	t.hasSoughtLinks, t.mayHaveLinks = true, true
 	t.setKey(offsetKey(kindLink, offset), append(l.Parent.appendTo(nil), l.Name...))
 }
 
@@ -86,6 +87,14 @@ func (t *Table) RemoveLink(offset int64) { t.deleteKey(offsetKey(kindLink, offse
 
 // Link returns the link of the job at an offset.
 func (t *Table) Link(offset int64) (l Link, found bool, err error) {
+	// Each workflow that ends asks for its link, and most queues never have one.
+	if !t.hasSoughtLinks {
+		first, err := t.FirstWithLink(0)
+		t.hasSoughtLinks, t.mayHaveLinks = true, first != math.MaxInt64 || err != nil
+	}
+	if !t.mayHaveLinks {
+		return Link{}, false, nil
+	}
 	found, err = t.buffered.get(offsetKey(kindLink, offset), func(value []byte) (err error) {
 		l, err = decodeLink(value)
 		return err

@@ -20,6 +20,9 @@ const (
 	opRemoveEntry    = 4
 	opSetOwner       = 5
 	opFreeID         = 6
+	opSetNote        = 7
+	opRemoveNote     = 8
+	opDropNotes      = 9
 )
 
 // numbers returns the numeric fields of a job. A delta stores each of them only if it has changed.
@@ -112,6 +115,22 @@ func (d *delta) freeID(partition int32, id string) {
 	d.addText(id)
 }
 
+func (d *delta) setNote(partition int32, offset int64, n *Note) {
+	d.add(opSetNote, int64(partition), offset, int64(n.Kind))
+	d.addText(n.Name)
+	d.add(int64(len(n.Value)))
+	d.bytes = append(d.bytes, n.Value...)
+}
+
+func (d *delta) removeNote(partition int32, offset int64, kind NoteKind, name string) {
+	d.add(opRemoveNote, int64(partition), offset, int64(kind))
+	d.addText(name)
+}
+
+func (d *delta) dropNotes(partition int32, offset int64) {
+	d.add(opDropNotes, int64(partition), offset)
+}
+
 // op is one decoded change.
 type op struct {
 	kind      int64
@@ -126,6 +145,11 @@ type op struct {
 	value []byte
 	id    string
 	owner Owner
+	note  Note // of the job at Entry.Offset
+}
+
+func (o *op) changesNotes() bool {
+	return o.kind == opSetNote || o.kind == opRemoveNote || o.kind == opDropNotes
 }
 
 // decodeDelta calls visit for each change, and stops at the first error.
@@ -144,7 +168,7 @@ func decodeDelta(value []byte, visit func(*op) error) error {
 }
 
 func (r *reader) op() (o op) {
-	o.kind = r.upTo(opFreeID)
+	o.kind = r.upTo(opDropNotes)
 	o.partition = int32(r.upTo(math.MaxInt32))
 	switch o.kind {
 	case opPut, opPutKeepingSlot:
@@ -166,6 +190,14 @@ func (r *reader) op() (o op) {
 		r.require(o.owner.List == AcceptedIDs || o.owner.List == FreedIDs)
 	case opFreeID:
 		o.id = r.text(MaxID)
+	case opSetNote, opRemoveNote:
+		o.Offset = r.upTo(tableNotes - 1)
+		o.note = Note{Kind: NoteKind(r.upTo(math.MaxUint8 - 1)), Name: r.text(maxYoungNoteBytes)}
+		if o.kind == opSetNote {
+			o.note.Value = bytes.Clone(r.slice(maxYoungNoteBytes))
+		}
+	case opDropNotes:
+		o.Offset = r.upTo(tableNotes - 1)
 	default:
 		r.failed = true
 	}
@@ -214,16 +246,28 @@ func (t *Topic) Replay(tableOf func(partition int32) (*Table, error)) (err error
 	for _, value := range deltas {
 		err := decodeDelta(value, func(o *op) error {
 			table, err := tableOf(o.partition)
-			if table == nil || !table.stored.hasDeltas {
+			isComplete := t.deltas == int64(len(deltas))
+			switch {
+			case table == nil:
 				return err
-			}
-			if t.deltas != int64(len(deltas)) {
+			case table.stored.hasDeltas && !isComplete:
 				return errMismatch
+			case table.stored.hasDeltas, table.isLost && isComplete && o.changesNotes():
+				return table.replay(o)
 			}
-			return table.replay(o)
+			return nil
 		})
 		if err != nil {
 			return err
+		}
+	}
+	for _, table := range t.tables {
+		if table.isLost {
+			if err := table.rescueYoungNotes(); err != nil {
+				return err
+			}
+		} else if len(table.youngNotes.byOffset) > 0 {
+			t.replayedWithNotes = append(t.replayedWithNotes, table)
 		}
 	}
 	t.delta.bytes = nil
@@ -246,6 +290,14 @@ func (t *Table) replay(o *op) error {
 		t.topic.ids.set(o.id, o.owner)
 	case opFreeID:
 		t.freeID(o.id)
+	case opSetNote:
+		t.setYoungNote(o.Offset, t.youngNotesOf(o.Offset), o.note)
+	case opRemoveNote:
+		if t.youngNotes.byOffset[o.Offset] != nil {
+			t.deleteNote(o.Offset, o.note.Kind, o.note.Name)
+		}
+	case opDropNotes:
+		t.takeYoungNotes(o.Offset)
 	}
 	return nil
 }

@@ -11,6 +11,8 @@ type Store interface {
 	Get(key []byte, fn func(value []byte) error) (found bool, err error)
 	// Scan calls fn for the keys in [from, to) in order, until it returns false. Key and value are valid during the call.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool)) error
+	// RaiseFormat makes earlier releases refuse the store, and reports whether pages and young notes may now be written.
+	RaiseFormat() bool
 }
 
 // Batch collects changes to a Store that take effect together, in their order. Its methods do not keep their arguments.
@@ -19,6 +21,10 @@ type Batch interface {
 	Delete(key []byte)
 	DeletePrefix(prefix []byte)
 	DeleteRange(from, to []byte)
+	// Seek reads the store, without the batch. It calls fn with the first key in [from, to), and then with the first at or after the
+	// key that fn has returned, until that is nil. Unlike Store.Scan it passes over lost keys, so that damage to one table does not
+	// keep a queue from committing. Reads of that table fail anyway, until a repair drops it.
+	Seek(from, to []byte, fn func(key, value []byte) (next []byte)) error
 }
 
 // draft is a view of the keys under one prefix, as of the last checkpoint. It keeps the checkpoint's changes in memory until
@@ -26,8 +32,9 @@ type Batch interface {
 type draft struct {
 	store   Store
 	prefix  []byte
-	changes []change // sorted by key
-	serial  int      // of the last change
+	indexes [indexCount]*indexDraft // created on first use
+	changes []change                // of the keys that belong to no index, sorted by key
+	serial  int                     // of the last change
 	// cleared says that reads ignore the stored keys. clearIsStaged says that the running commit deletes those keys.
 	cleared, clearIsStaged bool
 	// These two mean the same for the notes and links, which are never cleared without the other keys.
@@ -52,14 +59,23 @@ type change struct {
 	serial  int
 }
 
+// addTo adds the change to a batch, under the key that it has in the store.
+func (c *change) addTo(b Batch, key []byte) {
+	if c.deleted {
+		b.Delete(key)
+	} else {
+		b.Set(key, c.value)
+	}
+}
+
 func (d *draft) storedKey(key string) []byte {
 	return append(append(make([]byte, 0, len(d.prefix)+len(key)), d.prefix...), key...)
 }
 
-// set records a write of key, and keeps value. Call stage before the next read: reads need the changes sorted.
+// set records a write of key, and keeps value. Call sort before the next read.
 func (d *draft) set(key string, value []byte) { d.add(change{key: key, value: value}) }
 
-// delete records a deletion of key. As with set, call stage before the next read.
+// delete records a deletion of key. As with set, call sort before the next read.
 func (d *draft) delete(key string) { d.add(change{key: key, deleted: true}) }
 
 func (d *draft) add(c change) {
@@ -71,6 +87,7 @@ func (d *draft) add(c change) {
 // clear deletes all keys, or all but the notes and links.
 func (d *draft) clear(keepsNotes bool) {
 	d.changes = nil
+	d.indexes = [indexCount]*indexDraft{}
 	d.cleared = true
 	d.clearIsStaged = false
 	if !keepsNotes {
@@ -133,8 +150,8 @@ func (d *draft) scan(from, to string, fn func(key, value []byte) (more bool)) (e
 	return err
 }
 
-// stage sorts the changes and adds them all to b. Call saved once b is committed.
-func (d *draft) stage(b Batch) {
+// sort prepares the changes for reading. Call it after set and delete.
+func (d *draft) sort() {
 	// Of the changes of one key, the last counts.
 	slices.SortFunc(d.changes, func(a, b change) int {
 		if a.key == b.key {
@@ -143,7 +160,10 @@ func (d *draft) stage(b Batch) {
 		return strings.Compare(a.key, b.key)
 	})
 	d.changes = slices.CompactFunc(d.changes, func(a, b change) bool { return a.key == b.key })
+}
 
+// stage adds all changes to b. Call saved once b is committed. After an error, b must not be committed.
+func (d *draft) stage(b Batch, limits Limits) error {
 	switch {
 	case d.notesCleared:
 		b.DeletePrefix(d.prefix)
@@ -156,16 +176,25 @@ func (d *draft) stage(b Batch) {
 	key := slices.Clip(d.prefix)
 	for _, c := range d.changes {
 		key = append(key[:len(d.prefix)], c.key...)
-		if c.deleted {
-			b.Delete(key)
-		} else {
-			b.Set(key, c.value)
+		c.addTo(b, key)
+	}
+	for i, x := range d.indexes {
+		if x != nil && len(x.changes) > 0 {
+			if err := d.stageIndex(b, Index(i), limits); err != nil {
+				return err
+			}
 		}
 	}
+	return nil
 }
 
 // saved forgets the changes, which the store now has.
 func (d *draft) saved() {
+	for _, x := range d.indexes {
+		if x != nil {
+			x.changes = nil
+		}
+	}
 	d.changes = nil
 	d.serial = 0
 	d.cleared = d.cleared && !d.clearIsStaged

@@ -1,6 +1,7 @@
 package jobtable
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -63,17 +64,21 @@ func CheckKey(partition int32, key, value []byte) (err error) {
 	case kind == kindVoucher:
 		_, err = decodeVoucher(key, value)
 	default:
-		err = checkEntry(key, value)
+		err = checkRow(key, value)
 	}
 	return err
 }
 
-func checkEntry(key, value []byte) error {
-	e, err := decodeEntry(key)
-	if err != nil {
-		return err
+func checkRow(key, value []byte) error {
+	entries, err := appendRow(nil, key, value)
+	for _, e := range entries {
+		err = cmp.Or(err, checkEntry(Index(key[0]), e.Entry, e.value))
 	}
-	switch Index(key[0]) {
+	return err
+}
+
+func checkEntry(i Index, e Entry, value []byte) (err error) {
+	switch i {
 	case ByOffset:
 		_, err = decodeJob(e.Offset, value)
 	case Arrivals:
@@ -135,35 +140,38 @@ func (r *reader) upTo(limit int64) int64 {
 	return n
 }
 
-// text reads a length of at most limit, and that many bytes.
-func (r *reader) text(limit int64) string {
+// slice reads a length of at most limit, and that many bytes, which it does not copy.
+func (r *reader) slice(limit int64) []byte {
 	n := r.upTo(limit)
 	r.require(n <= int64(len(r.rest)))
 	if r.failed {
-		return ""
+		return nil
 	}
-	text := string(r.rest[:n])
+	b := r.rest[:n:n]
 	r.rest = r.rest[n:]
-	return text
+	return b
 }
+
+// text is like slice, but returns a copy.
+func (r *reader) text(limit int64) string { return string(r.slice(limit)) }
 
 // bytes reads a result of appendBytes, and copies it.
 func (r *reader) bytes() []byte {
 	if r.upTo(1) == 0 {
 		return nil
 	}
-	return append([]byte{}, r.text(math.MaxInt32)...)
+	return append([]byte{}, r.slice(math.MaxInt32)...)
 }
 
 const entryKeyLength = 17
 
-// key returns the key of an entry. The sign bit is flipped, so that negative numbers come first.
-func (e Entry) key(i Index) string {
-	var k [entryKeyLength]byte
-	k[0] = byte(i)
-	binary.BigEndian.PutUint64(k[1:], uint64(e.At)^1<<63)
-	binary.BigEndian.PutUint64(k[9:], uint64(e.Offset))
-	return string(k[:])
+// key returns the key of an entry.
+func (e Entry) key(i Index) string { return string(e.appendKey(make([]byte, 0, entryKeyLength), i)) }
+
+// appendKey appends the key of an entry. The sign bit is flipped, so that negative numbers come first.
+func (e Entry) appendKey(k []byte, i Index) []byte {
+	k = binary.BigEndian.AppendUint64(append(k, byte(i)), uint64(e.At)^1<<63)
+	return binary.BigEndian.AppendUint64(k, uint64(e.Offset))
 }
 
 func decodeEntry(k []byte) (Entry, error) {
@@ -179,10 +187,11 @@ func (s State) isStored() bool { return slices.Contains(States, s) }
 // and the flags above the lowest eight.
 const extendedJob = 0x80
 
-func (j *Job) encode() []byte {
-	v := append(make([]byte, 0, 48+len(j.ID)+len(j.Reason)), byte(j.State), byte(j.Flags), j.Crashes)
+func (j *Job) appendTo(v []byte) []byte {
+	state := len(v)
+	v = append(v, byte(j.State), byte(j.Flags), j.Crashes)
 	if further := int64(j.Flags >> 8); j.Followers > 0 || further != 0 {
-		v[0] |= extendedJob
+		v[state] |= extendedJob
 		v = appendVarints(v, j.Followers, further)
 	}
 	v = appendVarints(v, int64(j.Attempts), j.Key, j.NotBefore, j.Since, j.ReadyBatch, j.RetryAt, j.Time, int64(len(j.ID)))
@@ -329,6 +338,7 @@ const lastFixedIndex = FreedSlots
 const (
 	summaryHasDeltas = 1 << iota
 	summaryHasKeyIndex
+	summaryHasPages
 )
 
 // AppendTo appends the stored form of the summary.
@@ -351,7 +361,16 @@ func (s *Summary) AppendTo(v []byte) []byte {
 	if s.hasKeyIndex {
 		flags |= summaryHasKeyIndex
 	}
+	if len(s.lastPages) > 0 {
+		flags |= summaryHasPages
+	}
 	v = appendVarints(v, flags, s.Event, s.sharedIDsUntil)
+	if len(s.lastPages) > 0 {
+		v = appendVarints(v, int64(len(s.lastPages)))
+		for _, last := range s.lastPages {
+			v = appendVarints(v, int64(last.index), last.At, last.Offset)
+		}
+	}
 	for _, x := range s.indexes {
 		if x.index > lastFixedIndex || x.followers > 0 {
 			v = appendVarints(v, int64(x.index), x.followers, x.entries, x.from.At, x.from.Offset)
@@ -377,11 +396,16 @@ func DecodeSummary(v []byte) (_ *Summary, ok bool) {
 
 	s.sharedIDsUntil = s.Wall
 	if len(r.rest) > 0 {
-		flags := r.upTo(summaryHasDeltas | summaryHasKeyIndex)
+		flags := r.upTo(summaryHasDeltas | summaryHasKeyIndex | summaryHasPages)
 		s.hasDeltas = flags&summaryHasDeltas != 0
 		s.hasKeyIndex = flags&summaryHasKeyIndex != 0
 		s.Event = r.number()
 		s.sharedIDsUntil = r.number()
+		if flags&summaryHasPages != 0 {
+			for range r.upTo(int64(indexCount)) {
+				s.lastPages = append(s.lastPages, indexed{Index(r.upTo(int64(indexCount - 1))), Entry{r.number(), r.number()}})
+			}
+		}
 	}
 	for len(r.rest) > 0 && !r.failed {
 		i := Index(r.upTo(int64(indexCount - 1)))

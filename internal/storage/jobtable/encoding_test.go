@@ -39,7 +39,7 @@ func TestStoredValues(t *testing.T) {
 		"8e0000 00 04 0000000000000000":     {Offset: 3, State: Unclassified, Flags: Undated},
 		"880000 00 80c007 0000000000000000": {Offset: 3, State: Dead, Flags: Superseded | Overdue | Interrupted | Extended},
 	} {
-		wantBytes(t, "job", job.encode(), want)
+		wantBytes(t, "job", job.appendTo(nil), want)
 		kit.Eq(t, "decoded job", kit.Must(decodeJob(3, unhex(want)))(t), job)
 	}
 
@@ -459,7 +459,7 @@ func FuzzCheckKey(f *testing.F) {
 			}
 		}
 		if job, err := decodeJob(100, value); err == nil {
-			kit.Eq(t, "job", kit.Must(decodeJob(100, job.encode()))(t), job)
+			kit.Eq(t, "job", kit.Must(decodeJob(100, job.appendTo(nil)))(t), job)
 		}
 		if owner, err := decodeOwner(value); err == nil {
 			kit.Eq(t, "owner", kit.Must(decodeOwner(owner.encode()))(t), owner)

@@ -147,7 +147,7 @@ func (t *Table) SetUndo(offset int64, u *Undo) {
 	for _, h := range u.Headers {
 		v = appendBytes(appendText(v, h.Key), h.Value)
 	}
-	t.setKey(noteKey(offset, UndoNote, u.NoteName()), v)
+	t.writeNote(offset, UndoNote, u.NoteName(), v)
 	t.topic.addToList(undoMarkList, "", nil)
 }
 

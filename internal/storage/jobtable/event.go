@@ -128,7 +128,7 @@ func (t *Table) CallEvent(offset int64, call string) (e Event, found bool, err e
 	if call, err = t.storedName(offset, CallNote, call); err != nil {
 		return e, false, err
 	}
-	found, err = t.buffered.get(noteKey(offset, CallNote, call), func(value []byte) (err error) {
+	found, err = t.readNote(offset, CallNote, call, func(value []byte) (err error) {
 		e, err = DecodeEvent(value)
 		return err
 	})
@@ -137,13 +137,14 @@ func (t *Table) CallEvent(offset int64, call string) (e Event, found bool, err e
 
 // SetEvent stores an event in one of a job's slots.
 func (t *Table) SetEvent(offset, slot int64, e *Event) {
-	t.setKey(noteKey(offset, SlotNote, numberName(slot)), e.Encode())
+	t.writeNote(offset, SlotNote, numberName(slot), e.Encode())
 }
 
 // KeepTimeline stores the events of a finished job under one key, so that they outlive the job's notes. stored.Of is the job's
 // offset. It returns the number of bytes stored.
 func (t *Table) KeepTimeline(stored Timer, events []Event) (size int) {
-	var v []byte
+	const usualEventBytes = 80
+	v := make([]byte, 0, usualEventBytes*len(events))
 	for i := range events {
 		v = events[i].appendTo(v)
 	}

@@ -13,7 +13,7 @@ type SignalFacts struct {
 
 // SignalFacts returns the facts of a job's signal. A stored signal may have none.
 func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found bool, err error) {
-	found, err = t.buffered.get(noteKey(offset, signalFactsNote, name), func(value []byte) (err error) {
+	found, err = t.readNote(offset, signalFactsNote, name, func(value []byte) (err error) {
 		facts, err = decodeSignalFacts(name, value)
 		return err
 	})
@@ -22,7 +22,7 @@ func (t *Table) SignalFacts(offset int64, name string) (facts SignalFacts, found
 
 // SetSignalFacts stores the facts of a job's signal.
 func (t *Table) SetSignalFacts(offset int64, f SignalFacts) {
-	t.setKey(noteKey(offset, signalFactsNote, f.Name), appendText(appendVarints(nil, f.Time, oneIf(f.WasRead)), f.JobID))
+	t.writeNote(offset, signalFactsNote, f.Name, appendText(appendVarints(nil, f.Time, oneIf(f.WasRead)), f.JobID))
 }
 
 // RemoveSignal removes a signal with its facts. The caller corrects the totals.
@@ -48,7 +48,7 @@ type ChildFacts struct {
 
 // ChildFacts returns the facts of a job's child, or the zero value if there are none.
 func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err error) {
-	_, err = t.buffered.get(noteKey(offset, childFactsNote, name), func(value []byte) (err error) {
+	_, err = t.readNote(offset, childFactsNote, name, func(value []byte) (err error) {
 		facts, err = decodeChildFacts(value)
 		return err
 	})
@@ -57,7 +57,7 @@ func (t *Table) ChildFacts(offset int64, name string) (facts ChildFacts, err err
 
 // SetChildFacts stores the facts of a job's child.
 func (t *Table) SetChildFacts(offset int64, name string, f ChildFacts) {
-	t.setKey(noteKey(offset, childFactsNote, name), f.End.appendTo(appendVarints(nil, f.CheckedAt)))
+	t.writeNote(offset, childFactsNote, name, f.End.appendTo(appendVarints(nil, f.CheckedAt)))
 }
 
 // RemoveChild removes the note of a child with its facts. The caller corrects the totals.

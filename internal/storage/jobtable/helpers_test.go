@@ -16,8 +16,9 @@ type fakeStore struct {
 	sorted []string // nil: not known
 	floors map[int32]storedFloor
 
-	reads  int // calls of Get and Scan, and keys that Scan has visited
-	failAt int // the value of reads at which one fails; 0: none does
+	reads       int  // calls of Get and Scan, and keys that Scan has visited
+	keepsFormat bool // RaiseFormat fails
+	failAt      int  // the value of reads at which one fails; 0: none does
 }
 
 type storedFloor struct {
@@ -32,6 +33,8 @@ func newFakeStore() *fakeStore {
 func prefixOf(partition int32) []byte { return fmt.Appendf(nil, "%d/", partition) }
 
 func (s *fakeStore) hasFailed() bool { return s.failAt > 0 && s.reads >= s.failAt }
+
+func (s *fakeStore) RaiseFormat() bool { return !s.keepsFormat }
 
 func (s *fakeStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
 	s.reads++
@@ -72,7 +75,23 @@ func (s *fakeStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)
 }
 
 // fakeBatch is a Batch for a fakeStore.
-type fakeBatch struct{ steps []func(*fakeStore) }
+type fakeBatch struct {
+	store *fakeStore
+	steps []func(*fakeStore)
+	err   error // of Stage
+}
+
+func (b *fakeBatch) Seek(from, to []byte, fn func(key, value []byte) (next []byte)) (err error) {
+	for from != nil && err == nil {
+		start := from
+		from = nil
+		err = b.store.Scan(start, to, func(key, value []byte) (more bool) {
+			from = fn(key, value)
+			return false
+		})
+	}
+	return err
+}
 
 func (b *fakeBatch) add(step func(*fakeStore)) { b.steps = append(b.steps, step) }
 
@@ -102,8 +121,10 @@ func (b *fakeBatch) DeleteRange(from, to []byte) {
 
 // stage returns the batch of a topic's next commit.
 func stage(topic *Topic) *fakeBatch {
-	b := new(fakeBatch)
-	for _, table := range topic.Stage(b) {
+	b := &fakeBatch{store: topic.store.(*fakeStore)}
+	var tables []*Table
+	tables, b.err = topic.Stage(b)
+	for _, table := range tables {
 		var floor storedFloor
 		if summary := table.Summary(); summary != nil {
 			floor.summary = summary.AppendTo(nil)
@@ -115,6 +136,9 @@ func stage(topic *Topic) *fakeBatch {
 }
 
 func (s *fakeStore) apply(b *fakeBatch) {
+	if b.err != nil {
+		panic(b.err)
+	}
 	for _, step := range b.steps {
 		step(s)
 	}

@@ -136,7 +136,8 @@ func historyIDPrefix(id string) string { return string([]byte{kindHistoryID, byt
 
 // historyIDKey orders the jobs of an id from the newest to the oldest.
 func historyIDKey(id string, time, offset int64) string {
-	k := binary.BigEndian.AppendUint64([]byte(historyIDPrefix(id)), uint64(-time)^1<<63)
+	k := append(append(make([]byte, 0, 128), kindHistoryID, byte(len(id))), id...)
+	k = binary.BigEndian.AppendUint64(k, uint64(-time)^1<<63)
 	return string(binary.BigEndian.AppendUint64(k, uint64(maxOffset-offset)))
 }
 
@@ -254,7 +255,7 @@ func (t *Table) HistoryRuns(from int64, limit int) (runs []Run, err error) {
 	}
 	err = t.scanStored(HistoryByOffset, Entry{Offset: from}, to, limit, add)
 	for _, e := range young {
-		err = cmp.Or(err, add(e, t.values[indexed{HistoryByOffset, e}]))
+		err = cmp.Or(err, add(e, t.indexes[HistoryByOffset].values[e]))
 	}
 	if err != nil {
 		return nil, err

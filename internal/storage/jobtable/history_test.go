@@ -27,7 +27,7 @@ type sideModel struct {
 }
 
 func (m *sideModel) open() {
-	topic, tables, err := m.store.open(Limits{HeadLength: 2, YoungKeys: 20, DeltaBytes: 500}, 1)
+	topic, tables, err := m.store.open(Limits{HeadLength: 2, YoungKeys: 20, DeltaBytes: 500, PageBytes: 40, PagedChanges: 2}, 1)
 	kit.Check(m, err)
 	m.topic, m.table = topic, tables[0]
 }
@@ -80,6 +80,17 @@ func (m *sideModel) act() {
 		m.history = slices.DeleteFunc(m.history, func(e Ended) bool { return e.Time == oldest })
 	case n < 13:
 		note := Note{HandlerNote, fmt.Sprint(m.r.IntN(6)), fmt.Append(nil, m.r.Int())}
+		if m.r.IntN(20) == 0 {
+			note.Value = make([]byte, maxYoungNoteBytes)
+		}
+		if first := kit.Must(m.table.FirstWithNotes(offset))(m); first != offset && m.r.IntN(4) > 0 {
+			m.table.youngNotesOf(offset) // as for a job that gets the flag HasNotes
+		}
+		if m.r.IntN(5) == 0 {
+			m.table.RemoveNote(offset, note.Kind, note.Name)
+			delete(m.notes, fmt.Sprint(offset, "/", note.Name))
+			break
+		}
 		m.table.SetNote(offset, note)
 		m.notes[fmt.Sprint(offset, "/", note.Name)] = string(note.Value)
 	case n < 14:
@@ -167,6 +178,11 @@ func (m *sideModel) check() {
 		}
 	}
 	kit.Eq(m, "notes", notes, m.notes)
+	first := int64(math.MaxInt64)
+	for key := range m.notes {
+		first = min(first, int64(key[0]-'0'))
+	}
+	kit.Eq(m, "first offset with notes", kit.Must(m.table.FirstWithNotes(0))(m), first)
 }
 
 // The history and the notes agree with a model through commits that overlap changes or fail, restarts and Clear.

@@ -9,7 +9,8 @@ import (
 // from the stored keys. Pebble's own filters would still cost a visit to one table on each level.
 
 const (
-	// A filter is sized for twice the current number of ids, at one byte for each. Its false positive rate is then 0.1 to 3 %.
+	// A new filter has bytesPerID for each id, and is worn out when it has twice as many. Its false positive rate is then 0.2 to 1 %.
+	bytesPerID     = 3
 	minFilterBytes = 16 << 10
 	maxFilterBytes = 32 << 20
 	// An idle topic keeps a filter of up to this size, because building a new one has to scan the tombstones of all removed ids.
@@ -47,9 +48,13 @@ func (b *bloom) bitsOf(hash uint64) (word *uint64, bits uint64) {
 
 func (b *bloom) add(hash uint64) {
 	word, bits := b.bitsOf(hash)
-	*word |= bits
-	b.added++
+	if *word&bits != bits { // an id is stored again when its job ends
+		*word |= bits
+		b.added++
+	}
 }
+
+func (b *bloom) isWornOut() bool { return b.added*bytesPerID > 2*b.bytes() }
 
 func (b *bloom) mayHave(id string) bool {
 	word, bits := b.bitsOf(maphash.String(b.seed, id))
@@ -80,7 +85,7 @@ func (f *idFilter) add(id string) {
 func (t *Topic) noteRead() {
 	f := &t.ids.filter
 	f.reads++
-	isWornOut := f.complete == nil || f.complete.added > f.complete.bytes()
+	isWornOut := f.complete == nil || f.complete.isWornOut()
 	interval := min(readsPerStep, t.limits.HeadLength)
 	if f.complete != nil { // with a filter, only the ids that pass it are read, so reads are rare
 		interval = max(interval/8, 1)
@@ -91,10 +96,10 @@ func (t *Topic) noteRead() {
 
 	if f.building == nil {
 		ids := t.countIDs()
-		if (f.complete == nil && f.reads < ids/idsPerRead) || (f.complete != nil && ids > maxFilterBytes) {
+		if (f.complete == nil && f.reads < ids/idsPerRead) || (f.complete != nil && ids*bytesPerID > 2*maxFilterBytes) {
 			return
 		}
-		f.building = newBloom(min(max(2*ids, minFilterBytes), maxFilterBytes))
+		f.building = newBloom(min(max(bytesPerID*ids, minFilterBytes), maxFilterBytes))
 		f.nextKey = ownerKey("")
 	}
 	f.build(&t.ids.draft, filterStep*t.limits.HeadLength)
@@ -131,7 +136,7 @@ func (f *idFilter) build(d *draft, limit int) {
 	}
 }
 
-// DropCaches frees the memory that only makes the topic's ids faster.
+// DropCaches frees the memory that only makes the topic faster.
 func (t *Topic) DropCaches() {
 	f := &t.ids.filter
 	if f.complete != nil && f.complete.bytes() <= idleFilterBytes {
@@ -139,5 +144,7 @@ func (t *Topic) DropCaches() {
 	} else {
 		*f = idFilter{}
 	}
+	t.ids.owners = nilIfEmpty(t.ids.owners)
+	t.jobCache = jobCache{}
 	t.delta.bytes = append([]byte(nil), t.delta.bytes...)
 }

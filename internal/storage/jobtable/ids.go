@@ -98,6 +98,7 @@ func (ids *ids) update(partition int32, old, job *Job) {
 
 // checkpoint moves the young changes to the draft.
 func (ids *ids) checkpoint() {
+	ids.draft.changes = slices.Grow(ids.draft.changes, len(ids.owners))
 	for id, young := range ids.owners {
 		if young.isFree {
 			ids.draft.delete(ownerKey(id))
@@ -115,7 +116,8 @@ func (ids *ids) checkpoint() {
 			}
 		}
 	}
-	ids.owners = nil
+	ids.draft.sort()
+	ids.owners = emptied(ids.owners)
 	ids.dead = nil
 }
 
@@ -219,10 +221,10 @@ func (t *Table) ForgetEntry(list Index, e Entry) error {
 
 // idAt returns the id of an entry of AcceptedIDs or FreedIDs. Entries are forgotten in order, so it prefetches the next ids too.
 func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
-	if young, ok := t.values[indexed{list, e}]; ok {
+	x := t.indexes[list]
+	if young, ok := x.values[e]; ok {
 		return string(young), true, nil
 	}
-	x := t.indexes[list]
 	if _, ok := x.prefetchedIDs[e]; !ok {
 		x.prefetchedIDs = map[Entry]string{}
 		err = t.scanStored(list, e, end, t.topic.headLength(), func(e Entry, value []byte) error {

@@ -65,7 +65,10 @@ func (e Entry) before(other Entry) bool {
 }
 
 func compareEntries(a, b Entry) int {
-	return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.Offset, b.Offset))
+	if a.At != b.At {
+		return cmp.Compare(a.At, b.At)
+	}
+	return cmp.Compare(a.Offset, b.Offset)
 }
 
 // Entry returns the job's position in the index of its state.
@@ -119,6 +122,7 @@ type index struct {
 	followers int64 // of the jobs in it
 
 	young   entrySet
+	values  map[Entry][]byte   // of the young entries that are not jobs
 	deleted map[Entry]struct{} // stored entries that are gone, or are young again
 
 	// head caches the first stored entries, so that neither finding nor removing the first entry reads the store. In the store
@@ -126,7 +130,6 @@ type index struct {
 	head   []Entry
 	unread Entry // head has all stored entries before this one
 
-	prefetched    map[int64]Job    // stored jobs of the head, by Entry.Offset
 	prefetchedIDs map[Entry]string // the values of the first stored entries of AcceptedIDs or FreedIDs
 }
 
@@ -197,7 +200,8 @@ func (x *index) makeStored(headLength int) {
 		}
 		x.young.clear()
 	}
-	x.deleted = nil
+	x.values = emptied(x.values)
+	x.deleted = emptied(x.deleted)
 }
 
 // dropCache frees the index's caches. It keeps the changes since the last checkpoint, and the first entry of the head.
@@ -206,8 +210,9 @@ func (x *index) dropCache() {
 		x.unread = x.head[1]
 	}
 	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
-	x.prefetched = nil
 	x.prefetchedIDs = nil
+	x.values = nilIfEmpty(x.values)
+	x.deleted = nilIfEmpty(x.deleted)
 	if x.young.len() == 0 {
 		x.young = entrySet{}
 	}

@@ -1,6 +1,10 @@
 package jobtable
 
-import "cmp"
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
 
 // KeyQueue counts the jobs of one key in a partition, as far as a limit applies to them.
 type KeyQueue struct {
@@ -10,7 +14,7 @@ type KeyQueue struct {
 	heldFrom int64 // no held span ends below this offset
 }
 
-// keyQueues caches the key queues that have been used since the last checkpoint.
+// keyQueues caches the key queues that have been used since the last checkpoint but one.
 type keyQueues struct {
 	loaded     map[int64]loadedKeyQueue
 	onlyStored int64 // the number of key queues that are stored and not loaded
@@ -19,11 +23,12 @@ type keyQueues struct {
 type loadedKeyQueue struct {
 	KeyQueue
 	isStored bool
+	isUsed   bool // since the last checkpoint
 
-	// firstHeld caches the key's first held spans. The next read fetches heldReads+1 spans, so the cache grows with the work that
-	// has been done for the key, and a key that starts only one job reads only one span.
-	firstHeld []Job
-	heldReads int // spans read so far
+	// line caches the last offsets of the key's first held spans. It grows with heldReads, the work that has been done for the key, so a
+	// key that starts only one job reads little.
+	line      []int64
+	heldReads int
 }
 
 func (q *KeyQueue) isEmpty() bool { return q.Slots == 0 && q.Held == 0 }
@@ -49,16 +54,19 @@ func (t *Table) KeyQueue(key int64) (KeyQueue, error) {
 
 func (t *Table) setKeyQueue(key int64, q loadedKeyQueue) {
 	queues := &t.keyQueues
-	before := len(queues.loaded)
+	if !q.isUsed {
+		q.isUsed = true
+		t.topic.youngKeys++
+	}
 	switch {
 	case q.isEmpty() && !q.isStored:
 		delete(queues.loaded, key)
+		t.topic.youngKeys--
 	case queues.loaded == nil:
 		queues.loaded = map[int64]loadedKeyQueue{key: q}
 	default:
 		queues.loaded[key] = q
 	}
-	t.topic.youngKeys += len(queues.loaded) - before
 	t.enlistYoung()
 }
 
@@ -101,27 +109,39 @@ func (t *Table) updateKeyQueue(old, job *Job, keepsSlotTaken bool) {
 	if held > 0 && (q.Held == 0 || job.last() < q.heldFrom) {
 		q.heldFrom = job.last()
 	}
+	if held > 0 {
+		q.addToLine(job.last(), t.maxLine())
+	} else if held < 0 {
+		q.removeFromLine(old.last())
+	}
 	q.Slots += slots
 	q.Held += held
-	q.updateHeld(old, job)
 	t.setKeyQueue(key, q)
 }
 
-// updateHeld updates firstHeld when the span old is replaced by job, or drops the cache if the change lies inside it. Usually a
-// span leaves at the front, and a new span comes after the cached ones.
-func (q *loadedKeyQueue) updateHeld(old, job *Job) {
-	if old.State == Held && job.State == Finished {
-		q.heldReads = 0 // the jobs after a cancelled one are likely to be cancelled too, so reading ahead would not pay
+// maxLine returns how many held spans are cached for one key. It shrinks with many keys, to bound the memory of their lines.
+func (t *Table) maxLine() int {
+	const fullLines = 2048
+	length := t.topic.headLength()
+	return max(min(length, length*fullLines/max(len(t.keyQueues.loaded), 1)), 1)
+}
+
+// addToLine caches a span that is about to be counted as held, unless a span that is not cached may come before it.
+func (q *loadedKeyQueue) addToLine(last int64, maxLine int) {
+	n, _ := slices.BinarySearch(q.line, last)
+	if n < len(q.line) || int64(n) == q.Held {
+		q.line = slices.Insert(q.line, n, last)
+		q.line = q.line[:min(len(q.line), maxLine)]
 	}
-	read := q.firstHeld
-	switch {
-	case len(read) == 0 || (old.State != Held && job.State != Held):
-	case old.State == Held && old.last() == read[0].last() && job.State == Held:
-		read[0] = *job
-	case old.State == Held && old.last() == read[0].last():
-		q.firstHeld = read[1:]
-	case max(old.End(), job.End()) <= read[len(read)-1].End():
-		q.firstHeld = nil
+}
+
+func (q *loadedKeyQueue) removeFromLine(last int64) {
+	switch n, isCached := slices.BinarySearch(q.line, last); {
+	case isCached && n == 0:
+		q.line = q.line[1:]
+		q.heldFrom = last
+	case isCached:
+		q.line = slices.Delete(q.line, n, n+1)
 	}
 }
 
@@ -147,30 +167,50 @@ func (t *Table) FirstHeld(key int64) (_ Job, ok bool, err error) {
 		return Job{}, false, err
 	}
 	loaded := t.keyQueues.loaded[key]
-	if len(loaded.firstHeld) == 0 {
-		limit := min(loaded.heldReads+1, int(q.Held), t.topic.headLength())
-		loaded.firstHeld, err = t.jobsIn(Held.Index(), Entry{key, q.heldFrom}, Entry{key, end.Offset}, limit)
-		if len(loaded.firstHeld) == 0 {
+	if len(loaded.line) == 0 {
+		const minRead = 16
+		limit := min(minRead+loaded.heldReads, int(q.Held), t.maxLine())
+		entries, err := t.entriesIn(Held.Index(), Entry{key, q.heldFrom}, Entry{key, end.Offset}, limit)
+		if len(entries) == 0 {
 			return Job{}, false, cmp.Or(err, errMismatch)
 		}
-		loaded.heldReads += len(loaded.firstHeld)
+		loaded.line = make([]int64, len(entries))
+		for n, e := range entries {
+			loaded.line[n] = e.Offset
+		}
+		loaded.heldReads += len(entries)
 	}
 
 	// The next search need not pass the tombstones of the jobs before this one.
-	loaded.heldFrom = loaded.firstHeld[0].last()
+	loaded.heldFrom = loaded.line[0]
 	t.keyQueues.loaded[key] = loaded
-	return loaded.firstHeld[0], true, nil
+	first, err := t.jobOf(Held.Index(), Entry{key, loaded.line[0]})
+	return first, err == nil, err
 }
 
-// checkpoint moves the loaded key queues to the draft.
+// checkpoint moves the key queues that have been used to the draft, and keeps those in memory. A busy key would otherwise read its
+// queue and its line again after each checkpoint.
 func (queues *keyQueues) checkpoint(d *draft) {
 	for key, q := range queues.loaded {
-		if q.isEmpty() {
+		switch {
+		case !q.isUsed:
+		case q.isEmpty():
 			d.delete(keyQueueKey(key))
-		} else {
+			delete(queues.loaded, key)
+		default:
 			d.set(keyQueueKey(key), q.encode())
-			queues.onlyStored++
+			q.isStored, q.isUsed = true, false
+			queues.loaded[key] = q
 		}
 	}
-	queues.loaded = nil
+}
+
+// dropUnused frees the key queues that have not been used since the last checkpoint. The store has those as they are.
+func (queues *keyQueues) dropUnused() {
+	before := len(queues.loaded)
+	maps.DeleteFunc(queues.loaded, func(_ int64, q loadedKeyQueue) bool { return !q.isUsed })
+	queues.onlyStored += int64(before - len(queues.loaded))
+	if len(queues.loaded) == 0 {
+		queues.loaded = nil
+	}
 }

@@ -84,7 +84,7 @@ func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, fo
 	if name, err = t.storedName(offset, kind, name); err != nil {
 		return nil, false, err
 	}
-	found, err = t.buffered.get(noteKey(offset, kind, name), func(stored []byte) error {
+	found, err = t.readNote(offset, kind, name, func(stored []byte) error {
 		value = bytes.Clone(stored)
 		return nil
 	})
@@ -92,11 +92,11 @@ func (t *Table) Note(offset int64, kind NoteKind, name string) (value []byte, fo
 }
 
 // SetNote stores a note of the job at an offset, and keeps n.Value. For the kinds that belong to a round, use SetRoundNote.
-func (t *Table) SetNote(offset int64, n Note) { t.setKey(noteKey(offset, n.Kind, n.Name), n.Value) }
+func (t *Table) SetNote(offset int64, n Note) { t.writeNote(offset, n.Kind, n.Name, n.Value) }
 
 // RemoveNote undoes SetNote.
 func (t *Table) RemoveNote(offset int64, kind NoteKind, name string) {
-	t.deleteKey(noteKey(offset, kind, name))
+	t.deleteNote(offset, kind, name)
 }
 
 // ScanNotes visits the notes of a job in order, until visit returns false. It begins at the kind and the name of from, and ends
@@ -110,10 +110,8 @@ func (t *Table) ScanNotes(offset int64, from Note, last NoteKind, visit func(kin
 		}
 	}
 	prefixLength := len(totals.roundPrefix(HandlerNote))
-	first := noteKey(offset, from.Kind, totals.roundPrefix(from.Kind)+from.Name)
-	return t.buffered.scan(first, noteKey(offset, last+1, ""), func(key, value []byte) bool {
-		kind := NoteKind(key[offsetKeyLength])
-		name := key[offsetKeyLength+1:]
+	from.Name = totals.roundPrefix(from.Kind) + from.Name
+	return t.scanNotes(offset, from, last, func(kind NoteKind, name, value []byte) bool {
 		if kind.belongsToRound() {
 			name = name[min(prefixLength, len(name)):]
 		}
@@ -136,17 +134,29 @@ func (t *Table) Notes(offset int64, kind NoteKind, from string, limit int) (note
 	return notes, err
 }
 
-// RemoveNotes removes up to limit notes of a job. Pass "" as from at first, and then the next that the previous call returned.
-// next is "" once no note is left. unread lists the removed signals that no handler has read.
+// RemoveNotes removes up to limit stored notes of a job, or all its young ones. Pass "" as from at first, and then the next that the
+// previous call returned. next is "" once no note is left. unread lists the removed signals that no handler has read.
 func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, unread []SignalFacts, err error) {
+	noteIfUnread := func(signal string, value []byte) {
+		if facts, err := decodeSignalFacts(signal, value); err == nil && !facts.WasRead {
+			unread = append(unread, facts)
+		}
+	}
+	if t.youngNotes.byOffset[offset] != nil {
+		for _, n := range t.takeYoungNotes(offset) {
+			if n.Kind == signalFactsNote {
+				noteIfUnread(n.Name, n.Value)
+			}
+		}
+		return "", unread, nil
+	}
+
 	var keys []string
 	from = max(from, offsetKey(kindNote, offset))
 	err = t.buffered.scan(from, offsetKey(kindNote, offset+1), func(key, value []byte) (more bool) {
 		keys = append(keys, string(key))
 		if len(key) > offsetKeyLength && NoteKind(key[offsetKeyLength]) == signalFactsNote {
-			if facts, err := decodeSignalFacts(string(key[offsetKeyLength+1:]), value); err == nil && !facts.WasRead {
-				unread = append(unread, facts)
-			}
+			noteIfUnread(string(key[offsetKeyLength+1:]), value)
 		}
 		return len(keys) < limit
 	})
@@ -164,7 +174,10 @@ func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, 
 }
 
 // FirstWithNotes returns the lowest offset at or after from that has notes, or math.MaxInt64 if there is none.
-func (t *Table) FirstWithNotes(from int64) (int64, error) { return t.firstOffset(kindNote, from) }
+func (t *Table) FirstWithNotes(from int64) (int64, error) {
+	stored, err := t.firstOffset(kindNote, from)
+	return min(stored, t.firstWithYoungNotes(from)), err
+}
 
 // FirstJobWithNotes is like FirstWithNotes, but ignores the notes that belong to no job.
 func (t *Table) FirstJobWithNotes(from int64) (offset int64, ok bool, err error) {
@@ -233,7 +246,7 @@ func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err
 	if totals, ok := t.totalsInWork[offset]; ok {
 		return totals, true, nil
 	}
-	found, err = t.buffered.get(noteKey(offset, noteTotals, ""), func(value []byte) (err error) {
+	found, err = t.readNote(offset, noteTotals, "", func(value []byte) (err error) {
 		totals, err = decodeNoteTotals(value)
 		return err
 	})
@@ -277,7 +290,7 @@ func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
 	if hasLastPart {
 		v = appendVarints(v, n.Order, n.Events, n.Undos, n.Indirect, n.Deadline, n.HandedOrder)
 	}
-	t.setKey(noteKey(offset, noteTotals, ""), v)
+	t.writeNote(offset, noteTotals, "", v)
 }
 
 func decodeNoteTotals(v []byte) (NoteTotals, error) {

@@ -34,19 +34,11 @@ func (t *Table) endingAt(last int64) (job Job, err error) {
 	if x == nil || x.storedEntries() == 0 || e.before(x.firstStored()) || x.isDeleted(e) {
 		return job, nil
 	}
-	_, err = t.draft.get(e.key(ByOffset), func(value []byte) (err error) {
-		job, err = decodeJob(last, value)
-		return err
-	})
-	return job, err
+	return t.storedJob(last)
 }
 
 // jobOf returns the span of an entry.
 func (t *Table) jobOf(i Index, e Entry) (Job, error) {
-	job, isPrefetched := t.indexes[i].prefetched[e.Offset]
-	if isPrefetched {
-		return job, nil
-	}
 	job, err := t.endingAt(e.Offset)
 	if err == nil && !job.isAt(i, e) {
 		err = errMismatch
@@ -105,55 +97,8 @@ func (t *Table) First(i Index) (_ Job, ok bool, err error) {
 	if !ok {
 		return Job{}, false, err
 	}
-	if _, isPrefetched := t.indexes[i].prefetched[e.Offset]; !isPrefetched && t.young[e.Offset] == nil {
-		if err := t.prefetch(i); err != nil {
-			return Job{}, false, err
-		}
-	}
 	job, err := t.jobOf(i, e)
 	return job, err == nil, err
-}
-
-// prefetch caches the job of an index's first stored entry, and the jobs of the next entries as long as they are close to it in
-// the log. One scan costs about as much as three single reads.
-func (t *Table) prefetch(i Index) error {
-	x := t.indexes[i]
-	if len(x.head) == 0 { // a damaged delta has left an entry without its job
-		return errMismatch
-	}
-	if x.prefetched == nil {
-		x.prefetched = map[int64]Job{}
-	}
-	clear(x.prefetched)
-
-	const maxGap = 8
-	n := 1
-	for n < len(x.head) && x.head[n].Offset > x.head[n-1].Offset && x.head[n].Offset <= x.head[n-1].Offset+maxGap {
-		n++
-	}
-	wanted := x.head[:n]
-	if n == 1 {
-		job, err := t.jobOf(i, wanted[0])
-		if err == nil {
-			x.prefetched[job.last()] = job
-		}
-		return err
-	}
-
-	from, to := Entry{Offset: wanted[0].Offset}, Entry{Offset: wanted[n-1].Offset + 1}
-	return t.scanStored(ByOffset, from, to, maxGap*n, func(e Entry, value []byte) error {
-		for len(wanted) > 0 && wanted[0].Offset < e.Offset {
-			wanted = wanted[1:]
-		}
-		if len(wanted) == 0 || wanted[0].Offset != e.Offset || t.young[e.Offset] != nil {
-			return nil
-		}
-		job, err := decodeJob(e.Offset, value)
-		if err == nil && job.isAt(i, wanted[0]) {
-			x.prefetched[e.Offset] = job
-		}
-		return err
-	})
 }
 
 // scanStored visits the stored entries in [from, to) that are not deleted, up to limit. A value is valid during its
@@ -167,11 +112,9 @@ func (t *Table) scanStored(i Index, from, to Entry, limit int, visit func(Entry,
 		from = x.firstStored()
 	}
 	left := min(int64(limit), x.storedEntries()) // tombstones may follow the last entry
-	scanErr := t.draft.scan(from.key(i), to.key(i), func(key, value []byte) (more bool) {
-		var e Entry
-		e, err = decodeEntry(key)
-		if err == nil && !x.isDeleted(e) {
-			err = visit(e, value)
+	scanErr := t.draft.scanEntries(i, from, to, func(e storedEntry) (more bool) {
+		if !x.isDeleted(e.Entry) {
+			err = visit(e.Entry, e.value)
 			left--
 		}
 		return err == nil && left > 0
@@ -276,13 +219,17 @@ func (t *Table) ScheduledBefore(key, offset int64, limit int) ([]Job, error) {
 
 // valueOf returns the value of an entry that is not a job, and whether the table has the entry. The caller must not change the value.
 func (t *Table) valueOf(i Index, e Entry) (value []byte, found bool, err error) {
-	if young, ok := t.values[indexed{i, e}]; ok {
-		return young, true, nil
-	}
-	if x := t.indexes[i]; x == nil || x.storedEntries() == 0 || x.isDeleted(e) {
+	x := t.indexes[i]
+	if x == nil {
 		return nil, false, nil
 	}
-	found, err = t.draft.get(e.key(i), func(stored []byte) error {
+	if young, ok := x.values[e]; ok {
+		return young, true, nil
+	}
+	if x.storedEntries() == 0 || x.isDeleted(e) {
+		return nil, false, nil
+	}
+	found, err = t.draft.getEntry(i, e, func(stored []byte) error {
 		value = bytes.Clone(stored)
 		return nil
 	})

@@ -50,7 +50,7 @@ const RoundUnit = 1 << 20
 
 // Round returns the current round of a job. Only a job whose NoteTotals.Continued is above 0 has one.
 func (t *Table) Round(offset int64) (round Round, found bool, err error) {
-	found, err = t.buffered.get(noteKey(offset, roundNote, ""), func(value []byte) (err error) {
+	found, err = t.readNote(offset, roundNote, "", func(value []byte) (err error) {
 		round, err = decodeRound(value)
 		return err
 	})
@@ -59,7 +59,7 @@ func (t *Table) Round(offset int64) (round Round, found bool, err error) {
 
 // SetRound stores a copy of round as the job's current round.
 func (t *Table) SetRound(offset int64, round Round) {
-	t.setKey(noteKey(offset, roundNote, ""), appendBytes(appendText(nil, round.Token), round.Value))
+	t.writeNote(offset, roundNote, "", appendBytes(appendText(nil, round.Token), round.Value))
 }
 
 func decodeRound(v []byte) (Round, error) {

@@ -24,19 +24,22 @@ type Table struct {
 	// time may have lost its id to a later job.
 	sharedIDsUntil int64
 
-	indexes   [indexCount]*index // created on first use
-	young     map[int64]*Job     // by their last offsets
-	values    map[indexed][]byte // the values of the young entries that are not jobs
-	keyQueues keyQueues
-	buffered  buffer
-	chunk     openChunk
+	indexes    [indexCount]*index // created on first use
+	young      map[int64]*Job     // by their last offsets
+	youngNotes youngNotes
+	keyQueues  keyQueues
+	buffered   buffer
+	chunk      openChunk
 
 	lacksOverdue bool // it is known to have no OverdueEntry
+
+	hasSoughtLinks, mayHaveLinks bool // see Link
 
 	lists        [tableLists]list
 	hasSeenLists bool                 // see firstListed
 	totalsInWork map[int64]NoteTotals // see CacheNoteTotals
 
+	isLost    bool    // see Topic.OpenLost
 	stored    Summary // as of the last checkpoint
 	isChanged bool    // it is in Topic.changed
 	isYoung   bool    // it is in Topic.youngTables
@@ -167,6 +170,9 @@ func (t *Table) change(old, job Job) Job {
 	if keepsSlotTaken {
 		t.addEntry(FreedSlots, Entry{old.Key, t.Sequence()}, nil)
 	}
+	if isFirstNote(&old, &job) && t.topic.store.RaiseFormat() {
+		t.youngNotesOf(job.Offset)
+	}
 	return job
 }
 
@@ -194,9 +200,7 @@ func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
 	for n := range before {
 		stays := before[n] == after[n] && old.entryIn(before[n]) == job.entryIn(after[n])
 		if i := before[n]; i != noIndex {
-			x := t.index(i)
-			x.followers -= old.Followers
-			delete(x.prefetched, old.last())
+			t.index(i).followers -= old.Followers
 			if !stays {
 				t.remove(i, old.entryIn(i))
 			}
@@ -262,11 +266,11 @@ func (t *Table) addEntry(i Index, e Entry, value []byte) {
 	t.topic.delta.addEntry(t.partition, i, e, value)
 	t.touchYoung()
 	t.add(i, e)
-	if value != nil {
-		if t.values == nil {
-			t.values = map[indexed][]byte{}
+	if x := t.indexes[i]; value != nil {
+		if x.values == nil {
+			x.values = map[Entry][]byte{}
 		}
-		t.values[indexed{i, e}] = value
+		x.values[e] = value
 	}
 }
 
@@ -275,7 +279,7 @@ func (t *Table) removeEntry(i Index, e Entry) {
 	t.topic.delta.removeEntry(t.partition, i, e)
 	t.touchYoung()
 	t.remove(i, e)
-	delete(t.values, indexed{i, e})
+	delete(t.indexes[i].values, e)
 	delete(t.indexes[i].prefetchedIDs, e)
 }
 
@@ -286,6 +290,8 @@ func (t *Table) Clear(next int64) { t.clear(next, false) }
 func (t *Table) ClearButNotes(next int64) { t.clear(next, true) }
 
 func (t *Table) clear(next int64, keepsNotes bool) {
+	t.storeAllYoungNotes()
+	t.topic.jobCache = jobCache{}
 	t.buffered.drop(func(c change) bool { return !keepsNotes || !isNoteOrLink(c.key) })
 	t.topic.youngJobs -= len(t.young)
 	t.topic.mustCheckpoint = true

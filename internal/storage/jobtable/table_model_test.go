@@ -15,9 +15,9 @@ import (
 // or overlap with changes, and a restart after any commit.
 func TestTablesAsAModel(t *testing.T) {
 	for name, limits := range map[string]Limits{
-		"one":        {HeadLength: 1, YoungKeys: 4, DeltaBytes: 64},
-		"three":      {HeadLength: 3, YoungKeys: 60, DeltaBytes: 1000},
-		"short head": {HeadLength: 2, YoungKeys: 16384, DeltaBytes: 512 << 10},
+		"one":        {HeadLength: 1, YoungKeys: 4, DeltaBytes: 64, PageBytes: 30, PagedChanges: 1},
+		"three":      {HeadLength: 3, YoungKeys: 60, DeltaBytes: 1000, CacheBytes: 1000, PageBytes: 100, PagedChanges: 3},
+		"short head": {HeadLength: 2, YoungKeys: 16384, DeltaBytes: 512 << 10, CacheBytes: 1 << 20, PageBytes: 512, PagedChanges: 2},
 		"default":    DefaultLimits,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -83,6 +83,7 @@ func newModel(t *testing.T, rng *rand.Rand, limits Limits) *model {
 		make([]int64, 1+rng.IntN(3)), map[Location]Job{}, map[string]Owner{}, map[deadID]bool{}, map[listedEntry]string{},
 		map[listedEntry]Arrival{},
 	}
+	m.store.keepsFormat = m.oneIn(3)
 	m.restart()
 	return m
 }
@@ -91,6 +92,7 @@ func (m *model) oneIn(n int) bool { return m.rng.IntN(n) == 0 }
 
 func (m *model) run(steps int) {
 	for range steps {
+		m.store.keepsFormat = m.store.keepsFormat && !m.oneIn(steps/2)
 		m.changeSome(6)
 		switch n := m.rng.IntN(20); {
 		case n < 2:
@@ -150,7 +152,7 @@ func (m *model) commit() {
 	staged := m.clone()
 
 	m.changeSome(3)
-	takesEffect := !m.oneIn(6)
+	takesEffect := b.err == nil && !m.oneIn(6)
 	if takesEffect {
 		m.store.apply(b)
 		m.durable = staged

@@ -89,6 +89,7 @@ func TestAppendThatCannotReadChangesNothing(t *testing.T) {
 	topic, table := openOne(t, store, DefaultLimits)
 	kit.Check(t, table.Append(Job{State: Held, Key: 1}))
 	store.checkpoint(topic)
+	table.DropCaches()
 	store.failAt = store.reads + 1
 	kit.Eq(t, "error", table.Append(Job{Offset: 1, State: Held, Key: 1}), errRead)
 	kit.Eq(t, "jobs", kit.Must(table.Check())(t), []Job{{State: Held, Key: 1}})
@@ -98,6 +99,9 @@ func TestCheckpointFreesMemory(t *testing.T) {
 	store := earlierStore()
 	topic, table := openOne(t, store, DefaultLimits)
 	kit.Must(table.KeyQueue(1))(t)
+	store.checkpoint(topic)
+	kit.Eq(t, "key queues in memory after one checkpoint", len(table.keyQueues.loaded), 1)
+	kit.Check(t, table.Append(Job{Offset: table.Next(), State: Fresh}))
 	store.checkpoint(topic)
 	kit.Eq(t, "key queues and changes in memory", len(table.keyQueues.loaded)+len(table.draft.changes), 0)
 }
@@ -173,27 +177,6 @@ func TestFirstHeldReadsAhead(t *testing.T) {
 		} else if offset < table.Next() {
 			kit.Check(t, table.Put(span, Job{Offset: offset, State: Held, Key: 1}))
 			held = slices.Insert(held, i, offset)
-		}
-	}
-}
-
-// While a key's backlog is cancelled, its slot is passed on now and then. The spans that would be read ahead never get it.
-func TestFirstHeldReadsNothingAheadOfACancel(t *testing.T) {
-	const turns, cancelledInBetween = 20, 50
-	store := newFakeStore()
-	topic, table := openOne(t, store, DefaultLimits)
-	for n := range int64(turns * cancelledInBetween) {
-		kit.Check(t, table.Append(Job{Offset: 2 * n, State: Held, Key: 1}))
-	}
-	store.checkpoint(topic)
-
-	for range turns {
-		first, _, err := table.FirstHeld(1)
-		kit.Check(t, err)
-		kit.Eq(t, "spans that were read", len(table.keyQueues.loaded[1].firstHeld), 1)
-		for n := range int64(cancelledInBetween) {
-			offset := first.Offset + 2*n
-			kit.Check(t, table.Put(kit.Must(table.Get(offset))(t), Job{Offset: offset}))
 		}
 	}
 }

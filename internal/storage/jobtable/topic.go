@@ -5,10 +5,16 @@ type Limits struct {
 	HeadLength int // entries of an index that are read at a time
 	YoungKeys  int // the number of keys to write at which a checkpoint is due
 	DeltaBytes int // the total size of the deltas at which a checkpoint is due
+	CacheBytes int // of the stored jobs that have been read
+
+	PageBytes    int // about the size of a full page
+	PagedChanges int // the number of changes of an index from which a checkpoint forms new pages
 }
 
-// DefaultLimits keep the young state at about 2 MiB, and a checkpoint at a few milliseconds.
-var DefaultLimits = Limits{HeadLength: 128, YoungKeys: 16384, DeltaBytes: 512 << 10}
+// DefaultLimits keep the young state at about 10 MiB, and a checkpoint at some milliseconds.
+var DefaultLimits = Limits{
+	HeadLength: 128, YoungKeys: 65536, DeltaBytes: 2 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
+}
 
 // Topic is the tables of one queue in one topic, and the ids of their jobs. They are stored together.
 type Topic struct {
@@ -18,21 +24,27 @@ type Topic struct {
 	tables []*Table // that are open
 	ids    ids
 
+	jobCache      jobCache
+	withKeyQueues []*Table // those that have kept key queues at the last checkpoint
+
 	buffered buffer // for the topic's keys other than the ids
 	lists    [topicLists]list
 
 	startsCheckedTo string // see RemoveStrayStarts
 
-	changed     []*Table // since the last commit
-	youngTables []*Table // since the last checkpoint
-	youngJobs   int
-	youngKeys   int // about how many a checkpoint would write, without the ids
+	changed           []*Table // since the last commit
+	youngTables       []*Table // since the last checkpoint
+	replayedWithNotes []*Table
+	youngJobs         int
+	youngNotes        int // the jobs that have some
+	youngKeys         int // about how many a checkpoint would write, without the ids
 
 	bufferedBytes int // in all buffers
 
 	delta          delta // the changes since the last commit
 	deltas         int64 // the number of deltas that the store may have
 	deltaBytes     int
+	hasOldNotes    bool
 	mustCheckpoint bool
 
 	staged           []*Table // the tables in the running commit
@@ -75,6 +87,17 @@ func (t *Topic) Open(partition int32, floor int64, stored *Summary) *Table {
 	for _, s := range stored.indexes {
 		table.indexes[s.index] = &index{entries: s.entries, followers: s.followers, unread: s.from}
 	}
+	for _, last := range stored.lastPages {
+		*table.draft.index(last.index) = indexDraft{lastPage: last.Entry, hasPages: true}
+	}
+	return table
+}
+
+// OpenLost opens the table of a partition as an empty one, because a repair has found that it has lost keys. Replay still gives it
+// the notes of its deltas, for ClearButNotes.
+func (t *Topic) OpenLost(partition int32, floor int64) *Table {
+	table := t.Open(partition, floor, nil)
+	table.isLost = true
 	return table
 }
 
@@ -110,11 +133,12 @@ func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t
 
 // IsFull reports whether the topic holds so many changes in memory that the caller should commit at once.
 func (t *Topic) IsFull() bool {
-	return t.needsCheckpoint() || t.bufferedBytes >= bufferFactor*t.limits.DeltaBytes
+	return t.needsCheckpoint() || t.bufferedBytes >= t.limits.DeltaBytes
 }
 
-// bufferFactor is the size at which the buffers are full, in units of Limits.DeltaBytes.
-const bufferFactor = 4
+// HasOldNotes reports whether the deltas have notes that are no longer young, such as those of a finished job. Their values stay in
+// the store, and get into backups, until the next checkpoint.
+func (t *Topic) HasOldNotes() bool { return t.hasOldNotes }
 
 func (t *Topic) needsCheckpoint() bool {
 	return t.YoungKeys() >= t.limits.YoungKeys || t.deltaBytes+len(t.delta.bytes) >= t.limits.DeltaBytes
@@ -127,15 +151,15 @@ func (t *Topic) RequestCheckpoint() bool {
 }
 
 // Stage adds all changes to a batch. It returns the tables whose Summary the caller must store in the same batch. Call Saved or
-// Failed before the next Stage.
-func (t *Topic) Stage(b Batch) []*Table {
+// Failed before the next Stage. After an error, do not commit the batch, and call Failed.
+func (t *Topic) Stage(b Batch) (_ []*Table, err error) {
 	for _, table := range t.changed {
 		table.sealChunk()
 	}
-	// Without a young job, a checkpoint writes little but deletions, and leaves no delta behind.
-	t.stagedCheckpoint = t.mustCheckpoint || t.needsCheckpoint() || t.youngJobs == 0
+	// Without a young job or note, a checkpoint writes little but deletions, and leaves no delta behind.
+	t.stagedCheckpoint = t.mustCheckpoint || t.needsCheckpoint() || t.youngJobs+t.youngNotes == 0
 	if t.stagedCheckpoint {
-		t.checkpoint(b)
+		err = t.stageCheckpoint(b)
 	} else if len(t.delta.bytes) > 0 {
 		b.Set(t.ids.draft.storedKey(deltaKey(t.deltas)), t.delta.bytes)
 		t.deltas++
@@ -150,60 +174,7 @@ func (t *Topic) Stage(b Batch) []*Table {
 		table.buffered.stage(b) // after the checkpoint, which may clear the table
 	}
 	t.buffered.stage(b)
-	return t.staged
-}
-
-func (t *Topic) checkpoint(b Batch) {
-	for _, table := range t.youngTables {
-		table.checkpoint()
-		table.draft.stage(b)
-		table.isYoung = false
-		table.Touch()
-	}
-	t.ids.checkpoint()
-	t.ids.draft.stage(b)
-	for n := range t.deltas {
-		b.Delete(t.ids.draft.storedKey(deltaKey(n)))
-	}
-
-	t.youngTables = nil
-	t.youngJobs = 0
-	t.youngKeys = 0
-	t.deltaBytes = 0
-	t.mustCheckpoint = false
-}
-
-// checkpoint moves the table's young jobs, entries and key queues to the draft.
-func (t *Table) checkpoint() {
-	for i, x := range t.indexes {
-		if x == nil {
-			continue
-		}
-		i := Index(i)
-		for e := range x.deleted {
-			t.draft.delete(e.key(i))
-		}
-		if i != ByOffset {
-			x.young.each(func(e Entry) bool {
-				t.draft.set(e.key(i), t.values[indexed{i, e}])
-				return true
-			})
-		}
-		x.makeStored(t.topic.headLength())
-	}
-	for last, job := range t.young {
-		t.draft.set(Entry{Offset: last}.key(ByOffset), job.encode())
-	}
-	t.keyQueues.checkpoint(&t.draft)
-	t.young = nil
-	t.values = nil
-
-	t.stored = Summary{unreadable: t.unreadable, keyQueues: t.keyQueues.onlyStored}
-	for i, x := range t.indexes {
-		if x != nil && x.entries > 0 {
-			t.stored.indexes = append(t.stored.indexes, indexSummary{Index(i), x.entries, x.followers, x.firstStored()})
-		}
-	}
+	return t.staged, err
 }
 
 // Summary returns the summary that Open will need once the staged commit has succeeded, or nil for an empty table. The caller
@@ -227,7 +198,7 @@ func (t *Topic) Saved() {
 		t.deltas = 0
 		t.ids.draft.saved()
 		for _, table := range t.staged {
-			table.draft.saved()
+			table.checkpointSaved()
 		}
 	}
 	for _, table := range t.staged {
@@ -255,6 +226,8 @@ func (t *Table) DropCaches() {
 	if t.buffered.changes.isEmpty() {
 		t.buffered.changes = changeSet{}
 	}
+	t.young = nilIfEmpty(t.young)
+	t.keyQueues.dropUnused()
 	for i, x := range t.indexes {
 		switch {
 		case x == nil:
@@ -288,6 +261,7 @@ type Summary struct {
 	unreadable int64
 	keyQueues  int64
 	indexes    []indexSummary // the indexes that have entries, by number
+	lastPages  []indexed      // see indexDraft.lastPage
 }
 
 type indexSummary struct {

@@ -22,21 +22,21 @@ type Translation struct {
 
 // Run does the translation. After an error, To has some of the jobs.
 func (tr *Translation) Run() error {
-	tr.From.checkpoint(noBatch{}) // a scan of the keys now sees the deltas too
+	tr.From.checkpoint() // a scan of the keys now sees the deltas too
 	for n, from := range tr.From.tables {
 		t := tableTranslation{Translation: tr, from: from, to: tr.To.tables[n], offsets: tr.Offsets[n]}
 		if err := t.run(); err != nil {
 			return err
 		}
 	}
-	if err := tr.forEachKey(&tr.From.ids.draft, kindOwner, tr.addOwner); err != nil {
+	if err := tr.forEachKey(&tr.From.buffered, kindOwner, tr.addOwner); err != nil {
 		return err
 	}
 	for _, kind := range []byte{
 		kindMailbox, kindBox, kindClosedMailbox, kindSendKey, kindMessage, kindDueStart, kindStart, kindSendKeyAge, kindUndoMark,
 		kindDroppedMessage,
 	} {
-		if err := tr.forEachKey(&tr.From.ids.draft, kind, tr.addTopicKey); err != nil {
+		if err := tr.forEachKey(&tr.From.buffered, kind, tr.addTopicKey); err != nil {
 			return err
 		}
 	}
@@ -48,14 +48,6 @@ func (tr *Translation) addTopicKey(key, value []byte) error {
 	tr.To.buffered.set(string(key), bytes.Clone(value))
 	return checkMailKey(key, value)
 }
-
-// noBatch is a Batch that is never committed.
-type noBatch struct{}
-
-func (noBatch) Set(_, _ []byte)         {}
-func (noBatch) Delete([]byte)           {}
-func (noBatch) DeletePrefix([]byte)     {}
-func (noBatch) DeleteRange(_, _ []byte) {}
 
 // commit stores the changes of To. It always writes a checkpoint, since a delta cannot describe what keepSlotTaken does.
 func (tr *Translation) commit() error {
@@ -71,8 +63,8 @@ func (tr *Translation) commitIfFull() error {
 }
 
 // forEachKey calls add for the keys of one kind. Key and value are valid during the call.
-func (tr *Translation) forEachKey(d *draft, kind byte, add func(key, value []byte) error) (err error) {
-	scanErr := d.scan(string([]byte{kind}), string([]byte{kind + 1}), func(key, value []byte) (more bool) {
+func (tr *Translation) forEachKey(b *buffer, kind byte, add func(key, value []byte) error) (err error) {
+	scanErr := b.scan(string([]byte{kind}), string([]byte{kind + 1}), func(key, value []byte) (more bool) {
 		if err = add(key, value); err == nil {
 			err = tr.commitIfFull()
 		}
@@ -108,8 +100,8 @@ func (t *tableTranslation) run() error {
 		func() error { return t.forEachEntry(FreedSlots, t.addFreedSlot) },
 		func() error { return t.forEachEntry(Reports, t.addReport) },
 		func() error { return t.forEachEntry(HistoryByAge, t.addChunk) },
-		func() error { return t.forEachKey(&t.from.draft, kindNote, t.addNote) },
-		func() error { return t.forEachKey(&t.from.draft, kindLink, t.addLink) },
+		func() error { return t.forEachKey(&t.from.buffered, kindNote, t.addNote) },
+		func() error { return t.forEachKey(&t.from.buffered, kindLink, t.addLink) },
 	} {
 		if err := step(); err != nil {
 			return err

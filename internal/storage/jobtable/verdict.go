@@ -43,7 +43,7 @@ func (v *Verdict) Note() Note {
 
 // Verdict returns the verdict on the undos of the job at an offset.
 func (t *Table) Verdict(offset int64) (v Verdict, found bool, err error) {
-	found, err = t.buffered.get(noteKey(offset, verdictNote, ""), func(value []byte) (err error) {
+	found, err = t.readNote(offset, verdictNote, "", func(value []byte) (err error) {
 		v, err = decodeVerdict(value)
 		return err
 	})

@@ -44,7 +44,7 @@ func jobsPrefixes(topic TopicID, queue string) func(partition int32) []byte {
 }
 
 // StageJobs adds the changes of a topic's jobs to the batch; see jobtable.Topic.Stage.
-func (b *Batch) StageJobs(t *jobtable.Topic) []*jobtable.Table { return t.Stage(jobBatch{b}) }
+func (b *Batch) StageJobs(t *jobtable.Topic) ([]*jobtable.Table, error) { return t.Stage(jobBatch{b}) }
 
 // SetJobVoucher adds a voucher of a queue's job in p to the batch.
 func (b *Batch) SetJobVoucher(p PartitionID, queue string, r *jobtable.Voucher) {
@@ -96,12 +96,28 @@ func (j jobBatch) Delete(key []byte)           { j.b.delete(key) }
 func (j jobBatch) DeletePrefix(prefix []byte)  { j.b.deletePrefix(prefix) }
 func (j jobBatch) DeleteRange(from, to []byte) { j.b.deleteRange(from, to) }
 
+func (j jobBatch) Seek(from, to []byte, fn func(key, value []byte) (next []byte)) error {
+	next := from // a second attempt continues from here
+	return j.b.s.readIsolating(func(db database) error {
+		it, err := db.Iterate(from, to)
+		if err != nil {
+			return readError(err)
+		}
+		for next != nil && it.SeekGE(next) {
+			next = fn(it.Key(), it.Value())
+		}
+		return readError(it.Close())
+	})
+}
+
 // jobStore implements jobtable.Store.
 type jobStore struct{ s *Store }
 
 func (j jobStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
 	return j.s.get(key, fn)
 }
+
+func (j jobStore) RaiseFormat() bool { return j.s.RaiseFormat() }
 
 // Scan implements jobtable.Store. Keys that may be lost cause an error only if they lie in the range that it has visited.
 func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {

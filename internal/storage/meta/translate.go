@@ -82,7 +82,11 @@ func (t *queueTranslation) translateTopic(ctx context.Context, id TopicID) error
 			return err
 		}
 		b := t.dst.NewBatch()
-		for _, table := range b.StageJobs(to) {
+		tables, err := b.StageJobs(to)
+		if err != nil {
+			return err
+		}
+		for _, table := range tables {
 			n := table.Partition()
 			b.SetQueueFloor(PartitionID{target.ID, n}, t.name, translatedFloor(table, floors[n].Jobs))
 		}
@@ -154,6 +158,9 @@ func (s snapshotStore) Get(key []byte, fn func(value []byte) error) (found bool,
 	}
 	return found && err == nil, err
 }
+
+// RaiseFormat returns false, since nothing is written to a snapshot.
+func (snapshotStore) RaiseFormat() bool { return false }
 
 func (s snapshotStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
 	it, err := s.snapshot.Iterate(from, to)

@@ -302,7 +302,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		batch := store.NewBatch()
 		jobs := store.NewJobTopic(id.Topic, "q", jobtable.DefaultLimits)
 		jobs.Open(0, 0, floor.Jobs).Clear(0)
-		batch.StageJobs(jobs)
+		kit.Must(batch.StageJobs(jobs))(t)
 		batch.SetQueueFloor(id, "q", *floor)
 		r.ok(errors.Join(batch.Commit(true), store.Close()))
 

@@ -1,0 +1,111 @@
+package jobtable
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
+)
+
+// beginWorkflow gives the job at an offset its first note, "a", and adds the job if the table lacks it.
+func beginWorkflow(t *testing.T, table *Table, offset int64) {
+	if offset >= table.Next() {
+		kit.Check(t, table.Append(Job{Offset: offset, State: InWork}))
+	}
+	old := kit.Must(table.Get(offset))(t)
+	job := old
+	job.Set(HasNotes)
+	kit.Check(t, table.Put(old, job))
+	table.SetNote(offset, Note{HandlerNote, "a", []byte("v")})
+}
+
+func (s *fakeStore) countNotes() int { return len(s.rowsOf(kindNote)) }
+
+func noteOf(t *testing.T, table *Table, offset int64) string {
+	value, _, err := table.Note(offset, HandlerNote, "a")
+	kit.Check(t, err)
+	return string(value)
+}
+
+// The stored bytes are those of docs/dev/format.md.
+func TestStoredNotesOfADelta(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	beginWorkflow(t, table, 1)
+	table.RemoveNote(1, HandlerNote, "a")
+	_, _, err := table.RemoveNotes(1, "", 1)
+	kit.Check(t, err)
+	store.commit(topic)
+	want := string(unhex("0e 00 02 02 0261 0276" + "10 00 02 02 0261" + "12 00 02"))
+	kit.Eq(t, "the delta ends with the changes of notes", strings.HasSuffix(store.keys[firstDelta], want), true)
+	kit.Eq(t, "the deltas have old notes", topic.HasOldNotes(), true)
+}
+
+func TestYoungNotesNeedNoKeyAndNoRead(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	beginWorkflow(t, table, 0)
+	store.commit(topic)
+	before := store.reads
+	kit.Eq(t, "notes", len(kit.Must(table.Notes(0, HandlerNote, "", math.MaxInt))(t)), 1)
+	kit.Eq(t, "reads and keys of notes", []int{store.reads - before, store.countNotes()}, []int{0, 0})
+
+	topic, table = openOne(t, store, DefaultLimits)
+	kit.Eq(t, "note after a restart", noteOf(t, table, 0), "v")
+	store.commit(topic)
+	kit.Eq(t, "keys of notes after a checkpoint", store.countNotes(), 1)
+}
+
+func TestNotesThatCannotStayYoungAreAllStored(t *testing.T) {
+	for name, add := range map[string]func(*Table) (notes int){
+		"a large one": func(table *Table) int {
+			table.SetNote(0, Note{HandlerNote, "b", make([]byte, maxYoungNoteBytes)})
+			return 1
+		},
+		"many": func(table *Table) int {
+			for n := range maxYoungNotes {
+				table.SetNote(0, Note{HandlerNote, fmt.Sprint(n), nil})
+			}
+			return maxYoungNotes
+		},
+		"an undo": func(table *Table) int {
+			table.SetUndo(0, &Undo{Order: 1})
+			return 1
+		},
+	} {
+		store := newFakeStore()
+		topic, table := openOne(t, store, DefaultLimits)
+		beginWorkflow(t, table, 0)
+		store.commit(topic)
+		added := add(table)
+		table.SetNote(0, Note{HandlerNote, "a", []byte("later")})
+		store.commit(topic)
+		kit.Eq(t, "keys of notes with "+name, store.countNotes(), 1+added)
+		_, table = openOne(t, store, DefaultLimits)
+		kit.Eq(t, "note after a restart with "+name, noteOf(t, table, 0), "later")
+	}
+}
+
+// A repair drops a table, but its workflows keep their steps.
+func TestLostTableKeepsItsYoungNotes(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	beginWorkflow(t, table, 0)
+	beginWorkflow(t, table, 2)
+	store.commit(topic)
+	// The damage has taken the delta of a later commit, which has stored the notes of one job.
+	store.keys[string(prefixOf(0))+noteKey(2, HandlerNote, "a")] = "later"
+	store.sorted = nil
+
+	topic = NewTopic(store, prefixOf, DefaultLimits)
+	table = topic.OpenLost(0, 0)
+	kit.Check(t, topic.Replay(func(int32) (*Table, error) { return table, nil }))
+	table.ClearButNotes(0)
+	store.commit(topic)
+
+	_, table = openOne(t, store, DefaultLimits)
+	kit.Eq(t, "jobs", table.Count(ByOffset), 0)
+	kit.Eq(t, "notes", []string{noteOf(t, table, 0), noteOf(t, table, 2)}, []string{"v", "later"})
+}
