@@ -125,17 +125,22 @@ func TestRiseOnAFullDisk(t *testing.T) {
 func TestRiseWhileTheJournalBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
-		b := open(t, sim)
+		var next atomic.Pointer[func()]
+		disk := hookedFS{sim, func(name string) {
+			if path.Base(name) != datadir.FileRunnelNew {
+				return
+			}
+			if call := next.Swap(nil); call != nil {
+				(*call)()
+			}
+		}}
+		b := kit.Must(Open(Options{FS: disk, Dir: root, Logger: slog.New(slog.DiscardHandler), SyncInterval: time.Hour}))(t)
 		defer b.Close()
 		var rise sync.WaitGroup
-		var started atomic.Bool
-		sim.Inject(func(op vfs.Op) error {
-			if path.Base(op.Name) == datadir.FileRunnelNew && !started.Swap(true) { // the journal has read the old text
-				rise.Go(func() { b.meta.RaiseFormat() })
-				synctest.Wait()
-			}
-			return nil
-		})
+		next.Store(new(func() { // the journal has read the old text
+			rise.Go(func() { b.meta.RaiseFormat() })
+			synctest.Wait()
+		}))
 		beginJournal(t, b)
 		rise.Wait()
 		kit.Eq(t, "format", formatOf(t, sim, root), "runnel 3")
@@ -159,16 +164,20 @@ func TestReadOnlyKeepsTheFormat(t *testing.T) {
 	}
 }
 
-// A backup that read RUNNEL before the rise has the new number, also as the update of an older backup. So has its restore (F18).
-func TestBackupDuringTheRise(t *testing.T) {
-	for _, isUpdate := range []bool{false, true} {
+// A backup has the new number even if it has read RUNNEL before the rise, or updates an older backup. So has its restore (F18).
+func TestBackupAndTheRise(t *testing.T) {
+	for _, c := range []struct{ isUpdate, risesBefore bool }{{false, false}, {true, false}, {true, true}} {
 		sim := vfs.NewSim(1)
 		b := open(t, sim)
-		if isUpdate {
+		if c.isUpdate {
 			kit.Must(b.Backups.Backup(t.Context(), backup.Options{Dir: "/backup"}))(t)
 			kit.Eq(t, "format of the older backup", formatOf(t, sim, "/backup"), "runnel 1")
 		}
-		rising := hookedMkdir{sim, sync.OnceFunc(func() { writeNewForm(t, b) })}
+		rise := sync.OnceFunc(func() { writeNewForm(t, b) })
+		if c.risesBefore {
+			rise()
+		}
+		rising := hookedFS{sim, func(string) { rise() }}
 		for range 2 {
 			kit.Must(b.Backups.Backup(t.Context(), backup.Options{FS: rising, Dir: "/backup"}))(t)
 			kit.Eq(t, "format of the backup", formatOf(t, sim, "/backup"), "runnel 3")
@@ -182,13 +191,18 @@ func TestBackupDuringTheRise(t *testing.T) {
 	}
 }
 
-// hookedMkdir calls a function before it creates a directory.
-type hookedMkdir struct {
+// hookedFS calls a function before it creates a directory or removes a name.
+type hookedFS struct {
 	vfs.FS
-	before func()
+	before func(name string)
 }
 
-func (h hookedMkdir) Mkdir(name string) error {
-	h.before()
+func (h hookedFS) Mkdir(name string) error {
+	h.before(name)
 	return h.FS.Mkdir(name)
+}
+
+func (h hookedFS) Remove(name string) error {
+	h.before(name)
+	return h.FS.Remove(name)
 }
