@@ -6,8 +6,11 @@
 //	go run ./bench -run ^state/          stream/state: sums, a meter, and a large state
 //	go run ./bench -run ^nexmark/        the queries of package nexmark
 //	go run ./bench -run ^shards/         a processor with shards beside one without; most rows need -kafka
+//	go run ./bench -run ^sustained/      queues that run a million jobs, or for 60 s
+//	go run ./bench -run ^tenfold/        costs at their usual size, and at ten times that
 //
-// The last three take minutes, so they run only if -run selects them. -records sets the number of events, of which Nexmark has half.
+// The last five take minutes, so they run only if -run selects them. -records sets the number of events, of which Nexmark has half,
+// and that of the sustained jobs. The sizes in tenfold/ follow it.
 //
 // The machine is the least code that does a row's work on the same records with the same durability. It is not a log
 // that a program could use. Rows of groups, commits and transactions have only Runnel.
@@ -32,6 +35,7 @@
 //
 // A measurement lasts for -time. In the rows of synced calls, Runnel works for at least -sustain, so that it pays for a
 // background sync too. The default is too short for the syncs that the journal postpones; -sustain 12s includes them.
+// In sustained/, the callers stop after -records jobs or 300 times -time, and the clock runs until those jobs are done.
 //
 // In the output, Flushes are those of the device, for all processes, and Verified counts the records that were read back.
 // The runner can count syncs only as root, with tracefs mounted, and its count of the disk's bytes includes what other

@@ -9,12 +9,14 @@
 //	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
 //	go run ./bench/figures -link -kafka HOST:PORT           the same for "A distant broker"
 //	go run ./bench/figures -brokers -kafka HOST:PORT        the same for "Beside Apache Kafka", and its row in the README
+//	go run ./bench/figures -sustained -postgres URL         the same for "Sustained jobs", and its row in the README
+//	go run ./bench/figures -tenfold -postgres URL -kafka …  the same for "Ten times the work"
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
 //
 // The rows of a server that is not named are left out. So are those of the remote copy, unless minio, litestream and sqlite3 are
-// on the PATH. No figure of an earlier run stays, except with -state, -shards, -nexmark, -flink, -link or -brokers, which can
-// be combined, and also print their tables. Flink needs a JDK and Maven.
+// on the PATH. No figure of an earlier run stays, except with the flags of single sections, which can be combined, and also print
+// their tables. -rounds applies to those sections, except "Beside Apache Kafka". Flink needs a JDK and Maven.
 //
 // A page has each table between the lines "<!-- figures: NAME -->" and "<!-- end -->". The program
 // bench/peers and some Go benchmarks do the measuring. Their output stays in a temporary directory, whose name is printed.
@@ -48,12 +50,13 @@ func main() {
 	for _, pt := range parts {
 		p.only[pt.name] = flag.Bool(pt.name, false, "measure and rewrite only the tables of "+pt.about)
 	}
+	flag.IntVar(&p.rounds, "rounds", 3, "the number of `rounds` in the sections that have a flag, except that of -brokers")
 	from := flag.String("from", "", "measure nothing: read the results of an earlier run from this `directory`")
 	flag.StringVar(&p.postgres, "postgres", "", "the `URL` of a PostgreSQL server for the rows that need one")
 	flag.StringVar(&p.kafka, "kafka", "", "the `address` of a Kafka broker for the rows that need one")
 	flag.IntVar(&p.kafkaPID, "kafka-pid", 0, "the `id` of that broker's process, for its CPU time and memory")
 	flag.Parse()
-	if flag.NArg() > 0 {
+	if flag.NArg() > 0 || p.rounds < 1 {
 		flag.Usage()
 		os.Exit(harness.ExitUsage)
 	}
@@ -92,6 +95,11 @@ func run(ctx context.Context, results string, p plan) (err error) {
 	if p.isPartial() {
 		all = tablesIn(texts)
 		maps.Copy(all, tables)
+	}
+	if !p.isPartial() || *p.only[sustainedPart] {
+		if all["speed"], err = versus.SustainedInReadme(all["speed"], filepath.Join(results, sustainedPart+".json")); err != nil {
+			return err
+		}
 	}
 	if err := addBrokersToReadme(all, results); err != nil {
 		return err

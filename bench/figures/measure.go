@@ -37,6 +37,7 @@ type step struct {
 type plan struct {
 	postgres, kafka string
 	kafkaPID        int
+	rounds          int // of the parts
 	tiny            bool
 	only            map[string]*bool // the flags of the parts, by name
 }

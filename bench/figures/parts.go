@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/runnelmq/runnel/bench/internal/versus"
@@ -22,7 +23,16 @@ type part struct {
 	tables        func(file string) (string, error)
 }
 
+// sustainedPart is the name of the part that has the README's row for typed jobs.
+const sustainedPart = "sustained"
+
 var parts = []part{{
+	name: sustainedPart, about: "queues that run a million jobs",
+	rows: "^sustained/", systems: "Runnel|River", imageGiB: "6", tables: versus.SustainedTable,
+}, {
+	name: "tenfold", about: "costs at two sizes",
+	rows: "^tenfold/", systems: "Runnel", imageGiB: "6", tables: versus.TenfoldTable,
+}, {
 	name: "state", about: "stream/state beside Kafka Streams, and with many keys",
 	rows: "^state/", systems: "Runnel|Kafka Streams|SQLite", imageGiB: "10", tables: versus.StateTables,
 }, {
@@ -68,8 +78,8 @@ func (p plan) partSteps(root, programs string) (steps []step) {
 		}
 		steps = append(steps, step{peersDir, pt.file(), []string{
 			onExt4In(root), p.size(pt.imageGiB, "1"), filepath.Join(programs, "peers"), "-json", "-kafka", p.kafka,
-			"-run", pt.rows, "-systems", pt.systems,
-			"-time", p.size("200ms", "15ms"), "-rounds", p.size("3", "1"), "-records", p.size("1000000", "10000"),
+			"-postgres", p.postgres, "-run", pt.rows, "-systems", pt.systems,
+			"-time", p.size("200ms", "15ms"), "-rounds", p.size(strconv.Itoa(p.rounds), "1"), "-records", p.size("1000000", "10000"),
 		}})
 	}
 	return steps

@@ -1,7 +1,7 @@
 // Peers measures Runnel beside the systems that a Go program would use instead, and how its cost grows. It is a module
 // of its own, so that programs that embed Runnel never download those systems.
 //
-//	go run -C bench/peers .                          all rows but growth/group and the suites, as Markdown tables
+//	go run -C bench/peers .                          all rows but growth/group and those below, as Markdown tables
 //	go run -C bench/peers . -short                   the main rows, in about a minute
 //	go run -C bench/peers . -reach -rounds 5         the rows that show how far one sync reaches
 //	bench/on-ext4 8 go run -C bench/peers .          on ext4 with its journal, with a count of syncs; needs root
@@ -11,6 +11,11 @@
 //	go run -C bench/peers . -compare main,HEAD       Runnel at two commits, taking turns
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also River, DBOS and the outbox on a PostgreSQL server
+//
+// These rows take minutes, and run only if -run selects them:
+//
+//	go run -C bench/peers . -run ^sustained/   a million jobs or 60 s; one row is beside River, with -postgres also there
+//	go run -C bench/peers . -run ^tenfold/     costs at two sizes; some rows need -kafka or -postgres
 //
 // These suites have systems of their own, and run only if -run selects them:
 //

@@ -25,6 +25,8 @@ const adapters = "github.com/runnelmq/runnel/bench/peers/systems/"
 // peers are all systems beside those of the program bench. Their order decides their colours in the charts.
 var peers = slices.Concat(alternatives, brokers, recentSystems, stateSystems, linkSystems)
 
+var riverStyles = []store.Style{store.Typed, store.Keyed}
+
 // alternatives take part in the rows that are in no suite.
 var alternatives = []versus.System{
 	{
@@ -92,20 +94,20 @@ var alternatives = []versus.System{
 		How: "franz-go over TCP, one replica, no compression. Synced: `flush.messages=1`.",
 	},
 	{
-		Name: "River, SQLite", OpenQueue: river.OpenOnSQLite, OpenStyled: river.OpenOnSQLite, Styles: []store.Style{store.Typed},
+		Name: "River, SQLite", OpenQueue: river.OpenOnSQLite, OpenStyled: river.OpenOnSQLite, Styles: riverStyles,
 		How: "On the same SQLite (`synchronous=full`), with one connection. `FetchCooldown` and `FetchPollInterval` are " +
 			"1 ms, their minimum; River adds up to 10 ms to each poll. It stores completions in batches, and a worker " +
-			"does not wait for them.",
+			"does not wait for them. Jobs with an id and a key are unique by their arguments, and those of a key may run at the same time.",
 	},
 	{
 		Name: "River, PostgreSQL", Postgres: true, Only: hasNoQuota,
-		OpenQueue: river.OpenOnPostgres, OpenStyled: river.OpenOnPostgres, Styles: []store.Style{store.Typed},
+		OpenQueue: river.OpenOnPostgres, OpenStyled: river.OpenOnPostgres, Styles: riverStyles,
 		How: "The same on PostgreSQL (`synchronous_commit=on`), with pgx and a connection for each caller. " +
 			"`FetchPollInterval` is 50 ms, which is faster there, since the database announces new jobs.",
 	},
 	{
 		Name: "River, PostgreSQL, batched", Postgres: true, Only: hasNoQuota,
-		OpenQueue: river.OpenOnPostgresBatching, OpenStyled: river.OpenOnPostgresBatching, Styles: []store.Style{store.Typed},
+		OpenQueue: river.OpenOnPostgresBatching, OpenStyled: river.OpenOnPostgresBatching, Styles: riverStyles,
 		How: "The same, but callers that wait at the same time share one `InsertMany`.",
 	},
 	{

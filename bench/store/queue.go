@@ -22,6 +22,12 @@ type Queue interface {
 	Close() error
 }
 
+// A Canceller is a Queue of OneKey jobs.
+type Canceller interface {
+	// Cancel durably cancels the jobs of that key, and returns their number.
+	Cancel() (int, error)
+}
+
 // Instances spread the workers of a queue over clients, which connect as other processes would. Such a queue takes the
 // start of a job, of KeySize bytes, for its id.
 type Instances struct {
@@ -31,10 +37,10 @@ type Instances struct {
 	OnlyLast     bool `json:"only_last,omitempty"`     // the others are idle, so that no job takes the keeper's shortcut
 }
 
-// ErrDuplicate is the result of Enqueue for a job whose id a queue with Instances has seen.
+// ErrDuplicate is the result of Enqueue for a job whose id a queue with Instances or of Keyed jobs has seen.
 var ErrDuplicate = errors.New("the job is a duplicate")
 
-// Style says what the handler of a job does before the job counts as done. The zero value is a plain job.
+// Style says what a job has, and what happens before it counts as done. The zero value is a plain job.
 type Style string
 
 const (
@@ -46,6 +52,15 @@ const (
 	AtomicChain Style = "atomic chain"
 	// Steps jobs are typed, and durably save the results of Stages steps, one after the other.
 	Steps Style = "steps"
+	// Keyed jobs are typed. Each has an id that is derived from its bytes, in random order, and one of 1000 keys. The jobs of a key
+	// run one at a time, in a system that can do that.
+	Keyed Style = "keyed"
+	// OneKey is Keyed with the same key for all jobs.
+	OneKey Style = "one key"
+	// Scheduled jobs are typed, and due after a random part of Config.Delay.
+	Scheduled Style = "scheduled"
+	// Retried jobs are typed. The first attempt fails, and the second follows after a random part of Config.Delay.
+	Retried Style = "retried"
 )
 
 // Stages is the number of jobs in a chain, and of steps in a job.

@@ -32,6 +32,8 @@ type Config struct {
 	Database   string // SQLite or PostgreSQL: a queue enqueues each job in a transaction that also inserts a row
 	Transport  Transport
 	Instances  Instances
+	Keep       time.Duration // how long the id and the history of a Keyed job stay; 0: for longer than a round
+	Delay      time.Duration // the longest wait of a Scheduled or a Retried job
 }
 
 // Name returns the name of the topic or the queue on a server. It is derived from Dir.

@@ -33,6 +33,8 @@ const (
 	Group        Kind = "group"         // waiting consumers that share the partitions
 	Jobs         Kind = "jobs"          // from enqueue to accept
 	IdleJob      Kind = "idle"          // from enqueue to an idle worker
+	Cancel       Kind = "cancel"        // cancel a backlog of jobs
+	Compact      Kind = "compact"       // fill a topic and compact it
 	Join         Kind = "join"          // a member joins a group
 	Leave        Kind = "leave"         // a member leaves a group
 	Commit       Kind = "commit"        // commit offsets
@@ -90,6 +92,11 @@ type Row struct {
 	Style      store.Style `json:"style,omitempty"`     // of the jobs; Database is then for the systems that need one
 	OneGroup   bool        `json:"one_group,omitempty"` // the clients commit through one consumer
 	Cores      float64     `json:"cores,omitempty"`     // the quota of CPU time; 0: none
+
+	Count int           `json:"count,omitempty"`    // of jobs, records or transactions that end a round before its time; 0: no limit
+	Keep  time.Duration `json:"keep_ns,omitempty"`  // see store.Config
+	Delay time.Duration `json:"delay_ns,omitempty"` // see store.Config
+	Alone bool          `json:"alone,omitempty"`    // no alternative takes part, although one could
 
 	Suite     Suite           `json:"suite,omitempty"`
 	Transport store.Transport `json:"transport,omitempty"` // to the broker
@@ -153,7 +160,7 @@ func (r Row) Durability() string {
 // OnlyRunnel reports whether the row calls Runnel directly, or is about Runnel alone.
 func (r Row) OnlyRunnel() bool {
 	switch r.Kind {
-	case Relay, GroupScan, GroupTransit, Join, Leave, Commit, Txn, Process:
+	case Relay, GroupScan, GroupTransit, Join, Leave, Commit, Txn, Process, Compact:
 		return true
 	}
 	return r.Growth() || r.Tracked

@@ -24,7 +24,7 @@ type Sizes struct {
 func Rows(sizes Sizes) []Row {
 	rows := slices.Concat(
 		producing(), spread(), relays(), requests(), jobs(), workflows(), outboxes(),
-		consuming(sizes), groups(), transactions(), scaling(sizes),
+		consuming(sizes), groups(), transactions(), sustained(sizes), tenfold(sizes), scaling(sizes),
 		inSuite(Clients, kafkaClients(sizes)), inSuite(Workers, workers(sizes)), inSuite(Remote, remoteCopy(sizes)),
 		inSuite(State, sums(sizes)), nexmark(sizes), inSuite(Shards, shards(sizes)), inSuite(Idle, idleService()),
 		inSuite(Link, links(sizes)),

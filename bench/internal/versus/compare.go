@@ -15,6 +15,7 @@ import (
 // adapters that need it.
 var features = []struct{ dir, code, tagWithout string }{
 	{"stream", "NewQueue(", "noqueue"},
+	{"stream", "Engine) Compact(", "nocompact"},
 	{"stream/job", "func Try[", "nojob"},
 	{"stream/outbox", "package outbox", "nooutbox"},
 	{"stream/cluster", "FullQueues", "nofullqueues"},

@@ -22,6 +22,7 @@ const legend = `- Keys have 16 bytes, and values 100 unless stated. Reads come f
 - A tail is left out if a round has too few calls for it.
 - Every call has a context that can end. The keys of callers choose the partitions, by Kafka's hash.
 - In rows of synced calls Runnel works for at least -sustain, so that it pays for its background sync.
+- In sustained/ and tenfold/, a round ends after a number of jobs, records or transactions that follows -records, or else at its time.
 - A job, a transaction, a commit, a rebalance and a Kafka request count as one record.
 ` + harness.CountsLegend + `- Disk includes what is written after the clock stops. Per byte is for each byte of keys and values, from open to close.
 - Open lasts until the last record is read; after a kill of callers, one of each partition.

@@ -129,6 +129,9 @@ func (o *options) newTrial(r row, s System) trial {
 		perSecond = 5e7
 	}
 	t.MaxBytes = int(min(perSecond*t.Time.Seconds(), 1e9))
+	if r.Count > 0 {
+		t.MaxBytes = r.Count * machine.RecordBound(store.KeySize+r.Size)
+	}
 	return t
 }
 

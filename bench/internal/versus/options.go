@@ -66,7 +66,7 @@ func parse(p program, systems []System, args []string, stderr io.Writer) (*optio
 	fs.DurationVar(&o.sustain, "sustain", 1200*time.Millisecond,
 		"least `duration` for Runnel in rows of synced calls, so that they include its background sync")
 	fs.IntVar(&o.records, "records", 1_000_000,
-		"`number` of records in the log that is read (P7, P8, P10, and their groups); the sizes in the suites follow it")
+		"`number` of records in the log that is read (P7, P8, P10, and their groups); the sizes of the long rows follow it")
 	fs.Var(&o.log, "log", "`size` of the log that is opened after a kill (P11, growth/log/small), or copied (remote/)")
 	fs.Var(&o.largeLog, "large-log", "`size` of the large log that is opened after a kill (growth/log/large)")
 	factor := fs.Float64("n", 1, "`factor` for -time, -sustain, -records, -log and -large-log")

@@ -26,7 +26,7 @@ var (
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
 	quickKeys  = strings.Fields("P5/1 P5/1/p16 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
-	readmeKeys = strings.Fields("P5/1 P5/64/p16 P5/64/p256 jobs/64 jobs/64/typed P1 P7")
+	readmeKeys = strings.Fields("P5/1 P5/64/p16 P5/64/p256 jobs/64 P1 P7")
 )
 
 const (
@@ -283,18 +283,22 @@ func quickTable(disk, memory *report) string {
 }
 
 // readmeTable has the medians on the disk. Its ratios range over all rounds, including those on the quick disk if the row ran there.
-// The row for state is from the run beside Flink, which has the fastest alternatives.
+// The row for state is from the run beside Flink, which has the fastest alternatives. SustainedInReadme adds that for typed jobs.
 func readmeTable(disk, memory, flink *report) string {
 	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative", "Ratio"}}
 	for _, key := range readmeKeys {
 		r := disk.row(key)
 		ratios := slices.Concat(r.roundRatios(), memory.row(key).roundRatios())
-		table.Add(r.Title, r.Durability(), r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios))
+		table.Add(r.readmeCells(r.Title, r.Durability(), ratios)...)
 	}
 	r := flink.row(readmeStateKey)
-	table.Add("state: "+r.Title, "synced", r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(r.roundRatios()))
+	table.Add(r.readmeCells("state: "+r.Title, "synced", r.roundRatios())...)
 	e := disk.Environment
 	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
+}
+
+func (r result) readmeCells(title, durability string, ratios []float64) []string {
+	return []string{title, durability, r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios)}
 }
 
 // bySystem has a line for each system of a row, in the order of the first metric.

@@ -32,6 +32,8 @@ func allRows(o *options) []row {
 // takes reports whether a system takes part in the row.
 func (r row) takes(s System) bool {
 	switch {
+	case r.Alone && s.Role != Subject:
+		return false
 	case r.Suite != "" || s.Suite != "":
 		return r.Suite == s.Suite && (s.Only == nil || s.Only(r.Row))
 	case r.Kind == catalog.Requests:

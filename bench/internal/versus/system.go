@@ -88,8 +88,10 @@ func consumerMode(field string) System {
 var ownSystems = []System{
 	{
 		Name: "Runnel", Package: ownPackages + "runnel", Role: Subject, Open: runnel.Open, OpenQueue: runnel.OpenQueue,
-		OpenStyled: runneljob.OpenQueue, Styles: []store.Style{store.Typed, store.Chain, store.AtomicChain, store.Steps},
-		Shares: true,
+		OpenStyled: runneljob.OpenQueue, Shares: true,
+		Styles: []store.Style{
+			store.Typed, store.Chain, store.AtomicChain, store.Steps, store.Keyed, store.OneKey, store.Scheduled, store.Retried,
+		},
 		How: "Default settings and polls of 500 records. Written: `AcksWritten`. Jobs: `Queue.Run`, which syncs " +
 			"each attempt before the handler. A worker does not wait for the sync of its accept. Typed jobs, chains and " +
 			"steps: `stream/job`.",

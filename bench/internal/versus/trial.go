@@ -49,7 +49,11 @@ func (t *trial) run(ctx context.Context, s System) (err error) {
 	t.begun = time.Now()
 	switch t.Kind {
 	case catalog.Jobs, catalog.IdleJob:
-		return t.jobs(ctx)
+		return t.jobs(ctx, t.work)
+	case catalog.Cancel:
+		return t.jobs(ctx, t.cancel)
+	case catalog.Compact:
+		return t.compact(ctx)
 	case catalog.FanOut, catalog.Group:
 		return t.consumers(ctx)
 	case catalog.Relay:
@@ -138,7 +142,7 @@ func (t *trial) config() store.Config {
 	c := store.Config{
 		Dir: t.Dir, Address: t.Address, Partitions: t.Partitions, ValueSize: t.Size, Synced: t.Synced, Borrow: t.Borrow,
 		Topics: t.Topics, Tracked: t.Tracked, Database: t.Database, Style: t.Style,
-		Transport: t.Transport, Instances: t.Instances,
+		Transport: t.Transport, Instances: t.Instances, Keep: t.Keep, Delay: t.Delay,
 		MaxRecords: cmp.Or(t.Records, t.maxRecords()),
 	}
 	switch t.Kind {
@@ -179,9 +183,9 @@ func (t *trial) start() *clock {
 	return c
 }
 
-// counters watch the disk only where records are synced. Other writes reach it at any time.
+// counters watch the disk only where records are synced. Other writes reach it at any time, and a server has its own disk.
 func (t *trial) counters() harness.Counters {
-	if !t.Synced || t.system.remote() {
+	if !t.Synced || t.system.remote() || t.system.Postgres {
 		return harness.Counters{}
 	}
 	// Settling would write the pages that a bulk writer has prepared, and slow it down. See countBulkBytes.

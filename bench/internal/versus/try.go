@@ -18,6 +18,7 @@ var TriedRows = []string{
 	"jobs/idle", "P5/64/p16", "P5/64/t16", "P6/p16", "crash/p16", "txn/p10", "commit/64",
 	"commit/written", "wire/8", "P8/g4", "P9/g4", "REBALANCE/10/join", "REBALANCE/2/leave", "COMMIT/16",
 	"COMMIT/16/one", "TXN/100/p10", "PROCESS/p10", "outbox/sqlite/16", "chain/64", "chain/64/finish", "steps/sqlite/64",
+	"sustained/keyed", "sustained/keyed/expiring", "sustained/cancel", "tenfold/due/1x", "tenfold/retries/1x", "tenfold/compact/1x",
 	"clients/pipe/produce/100B", "clients/pipe/consume/100B", "clients/pipe/produce/1KiB", "clients/pipe/consume/1KiB",
 	"clients/tcp/calls", "clients/tcp/trip", "clients/server/trip",
 	"workers/4", "workers/apart", "workers/idle",

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/bench/internal/catalog"
@@ -72,10 +73,14 @@ func (l *ledger) handle(key, value []byte, _ int64) error {
 
 // drain waits until all jobs are handled. Nothing may be enqueued meanwhile.
 func (l *ledger) drain(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("a job was not delivered"))
-	defer cancel()
-	if err := l.reserve(ctx, cap(l.backlog)); err != nil {
-		return err
+	// A long backlog may take any time, as long as it shrinks.
+	for left := cap(l.backlog); left > 0; left -= store.MaxBacklog {
+		ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("a job was not delivered"))
+		err := l.reserve(ctx, min(left, store.MaxBacklog))
+		cancel()
+		if err != nil {
+			return err
+		}
 	}
 	for range cap(l.backlog) {
 		<-l.backlog
@@ -83,8 +88,8 @@ func (l *ledger) drain(ctx context.Context) error {
 	return nil
 }
 
-// jobs runs a queue, and then opens it again to see that no job is left.
-func (t *trial) jobs(ctx context.Context) error {
+// jobs does work on a queue, and then opens it again to see that no job is left.
+func (t *trial) jobs(ctx context.Context, work func(context.Context, store.Queue) error) error {
 	c := t.config()
 	c.Callers = t.Clients
 	open := t.system.OpenQueue
@@ -100,7 +105,7 @@ func (t *trial) jobs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(t.work(ctx, q), q.Close()); err != nil {
+	if err := errors.Join(work(ctx, q), q.Close()); err != nil {
 		return err
 	}
 	if q, err = open(ctx, c); err != nil {
@@ -140,9 +145,10 @@ func (t *trial) work(ctx context.Context, q store.Queue) error {
 	})
 	failOn(l.enqueue(ctx, q)) // the first job creates files and connections
 	failOn(l.drain(ctx))
+	var begun atomic.Int64
 	c := t.start()
 	failOn(harness.Parallel(t.Clients, func(int) error {
-		for {
+		for t.Count == 0 || begun.Add(1) <= int64(t.Count) {
 			if t.Kind == catalog.IdleJob {
 				failOn(l.drain(ctx))
 				idlePause()
@@ -151,6 +157,7 @@ func (t *trial) work(ctx context.Context, q store.Queue) error {
 				return err
 			}
 		}
+		return nil
 	}))
 	failOn(l.drain(ctx))
 	stop()
@@ -164,7 +171,7 @@ func (t *trial) work(ctx context.Context, q store.Queue) error {
 		delete(t.sample, harness.Rate) // the pauses decide it
 	}
 	t.sample[harness.Verified] = float64(len(l.took))
-	if t.Suite == catalog.Workers {
+	if t.Suite == catalog.Workers || (t.Style == store.Keyed && t.Keep == 0) {
 		return t.repeatFirstJob(q)
 	}
 	return nil

@@ -23,8 +23,6 @@ const (
 	instanceCooldown = 5 * time.Millisecond
 )
 
-var unique = &river.InsertOpts{UniqueOpts: river.UniqueOpts{ByArgs: true}}
-
 // spread is a queue on PostgreSQL whose callers and instances have a pool each, so that no fetch waits behind the callers.
 type spread struct {
 	ctx       context.Context
@@ -83,13 +81,7 @@ func (q *spread) newDriver(connections int32) (*riverpgxv5.Driver, error) {
 	return riverpgxv5.New(pool), nil
 }
 
-func (q *spread) Enqueue(job []byte) error {
-	result, err := q.inserter.Insert(q.ctx, jobArgs{job}, unique)
-	if err == nil && result.UniqueSkippedAsDuplicate {
-		return store.ErrDuplicate
-	}
-	return err
-}
+func (q *spread) Enqueue(job []byte) error { return insert(q.ctx, q.inserter, job, unique) }
 
 func (q *spread) Work(ctx context.Context, handle func([]byte)) error {
 	return harness.Parallel(len(q.instances), func(i int) error { return q.instances[i].Work(ctx, handle) })

@@ -32,7 +32,7 @@ func OpenOnPostgresBatching(ctx context.Context, c store.Config) (store.Queue, e
 	if err != nil {
 		return nil, err
 	}
-	return newBatching(ctx, q, q.client, nil, c.Callers), nil
+	return newBatching(ctx, q, q.client, q.options, c.Callers), nil
 }
 
 func openPostgres(ctx context.Context, c store.Config) (*postgresQueue, error) {
@@ -41,7 +41,7 @@ func openPostgres(ctx context.Context, c store.Config) (*postgresQueue, error) {
 		return nil, err
 	}
 	q := &postgresQueue{pool: pool}
-	if err := q.open(ctx, riverpgxv5.New(pool.Pool), c.Callers, postgresPollInterval); err != nil {
+	if err := q.open(ctx, riverpgxv5.New(pool.Pool), c, postgresPollInterval); err != nil {
 		return nil, errors.Join(err, pool.Close())
 	}
 	return q, nil

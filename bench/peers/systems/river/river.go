@@ -23,13 +23,16 @@ type jobArgs struct {
 
 func (jobArgs) Kind() string { return "bench" }
 
+var unique = &river.InsertOpts{UniqueOpts: river.UniqueOpts{ByArgs: true}}
+
 const countPending = "select count(*) from river_job where state != 'completed'"
 
 // workers is a client of River, on any of its drivers.
 type workers[Tx any] struct {
-	ctx    context.Context
-	client *river.Client[Tx]
-	handle func([]byte) // set before the client starts
+	ctx     context.Context
+	client  *river.Client[Tx]
+	options *river.InsertOpts // of Enqueue; may be nil
+	handle  func([]byte)      // set before the client starts
 }
 
 type queue struct {
@@ -48,7 +51,7 @@ func openSQLite(ctx context.Context, c store.Config) (*queue, error) {
 		return nil, err
 	}
 	q := &queue{DB: db}
-	if err := q.open(ctx, riversqlite.New(db), c.Callers, river.FetchPollIntervalMin); err != nil {
+	if err := q.open(ctx, riversqlite.New(db), c, river.FetchPollIntervalMin); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return q, nil
@@ -65,12 +68,15 @@ func migrate[Tx any](ctx context.Context, driver riverdriver.Driver[Tx]) error {
 	return err
 }
 
-func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], count int, poll time.Duration) error {
+func (w *workers[Tx]) open(ctx context.Context, driver riverdriver.Driver[Tx], c store.Config, poll time.Duration) error {
+	if c.Style == store.Keyed { // River has no limit for each key
+		w.options = unique
+	}
 	if err := migrate(ctx, driver); err != nil {
 		return err
 	}
 	// The cooldown limits the throughput, and on SQLite the poll interval decides the delay.
-	return w.connect(ctx, driver, count, river.FetchCooldownMin, poll)
+	return w.connect(ctx, driver, c.Callers, river.FetchCooldownMin, poll)
 }
 
 func (w *workers[Tx]) connect(ctx context.Context, driver riverdriver.Driver[Tx], count int, cooldown, poll time.Duration) (err error) {
@@ -88,7 +94,14 @@ func (w *workers[Tx]) connect(ctx context.Context, driver riverdriver.Driver[Tx]
 }
 
 func (w *workers[Tx]) Enqueue(job []byte) error {
-	_, err := w.client.Insert(w.ctx, jobArgs{job}, nil)
+	return insert(w.ctx, w.client, job, w.options)
+}
+
+func insert[Tx any](ctx context.Context, client *river.Client[Tx], job []byte, options *river.InsertOpts) error {
+	result, err := client.Insert(ctx, jobArgs{job}, options)
+	if err == nil && result.UniqueSkippedAsDuplicate {
+		return store.ErrDuplicate
+	}
 	return err
 }
 
