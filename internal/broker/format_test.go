@@ -75,7 +75,8 @@ func TestCutAtEveryOperationOfTheRise(t *testing.T) {
 			isRaised := formatOf(t, im.sim, root) == "runnel 3"
 			b := open(t, im.sim)
 			if has := hasNewForm(t, b); (has && !isRaised) || (im.done > 0 && !has) || b.meta.HasRaisedFormat() != isRaised {
-				t.Fatalf("%s, after %v: new form %t, format 3 %t, the store knows it %t", before, im.op, has, isRaised, b.meta.HasRaisedFormat())
+				t.Fatalf("%s, after %v: new form %t, format 3 %t, the store knows it %t",
+					before, im.op, has, isRaised, b.meta.HasRaisedFormat())
 			}
 			writeNewForm(t, b)
 			kit.Check(t, b.Close())

@@ -8,7 +8,7 @@ import (
 )
 
 // The store does not hold the number of its format. That is in RUNNEL, in the objects of a remote copy, or in the records of a queue on
-// Kafka. Whoever copies keys out of the store asks HasRaisedFormat after it has read them, and gives the copy the number for that.
+// Kafka. A caller that copies keys out of the store asks HasRaisedFormat after it has read them, to find the number of its copy.
 
 // raiseRetryDelay is how long RaiseFormat returns false after a failed try, without another one.
 const raiseRetryDelay = time.Second
