@@ -69,6 +69,7 @@ func TestWaitForACopyWithoutTheStore(t *testing.T) {
 				f.store.Fail(errors.New("the disk is gone"))
 			}
 			f.close()
+			f.queue.partition(jobs).Topic.Jobs.DropCaches()
 			err := f.queue.AwaitCopies(f.Context(), []lease.Ack{ack})
 			f.wantError(err, cause)
 			f.wantError(err, kafka.ErrOutcomeUnknown)

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,7 +126,7 @@ func TestPinInDoubtHoldsUpNoDrain(t *testing.T) {
 func TestSaveIsAppliedOnceTheNotesCanBeRead(t *testing.T) {
 	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
 		l := f.take("0/1")[0]
-		kit.Check(f, kit.Must(l.Save(note("first", "")))(f).Wait(f.Context()))
+		kit.Check(f, kit.Must(l.Save(note("first", strings.Repeat("too large to stay in memory", 1000))))(f).Wait(f.Context()))
 		pin := kit.Must(l.PinSave(note("second", "done"), nil))(f)
 		f.decide(pin)
 		repair := f.failStore()

@@ -82,3 +82,39 @@ func TestLostEndOutlastsACheckpoint(t *testing.T) {
 		f.wantDrained("0/2", "jobs1:0/2", "jobs1:1/1")
 	})
 }
+
+// The record that gets the offset of a lost one does not inherit the steps that were only in deltas, whenever the log shows the loss.
+func TestNotesInDeltasEndWithTheirRecords(t *testing.T) {
+	for name, afterLoss := range map[string]func(f *fixture){
+		"before the partition is attached": func(f *fixture) { f.join() },
+		"before a checkpoint": func(f *fixture) {
+			f.close()
+			f.open()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLimits(t, ledger.DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
+				f.take("0/1")
+				f.second.add(record{}, record{})
+				for _, l := range f.take("jobs1:0/1", "jobs1:1/1") {
+					kit.Check(f, kit.Must(l.Save(note("step", "done")))(f).Wait(f.Context()))
+				}
+
+				image := f.disk.Crash()
+				f.close()
+				f.disk = image
+				f.start(false)
+				kit.Must(f.queue.Stats(stats.FromStore))(f) // this loads the tables, and opens no log
+				kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: meta.TopicID{1}, Partition: 1}, 1))(f)
+				afterLoss(f)
+
+				steps := map[string]string{}
+				for leases := f.acquireNow(1); len(leases) > 0; leases = f.acquireNow(1) {
+					steps[describeLeases(leases)[0]] = f.note(leases[0], "step")
+					f.accept(leases...)
+				}
+				kit.Eq(f, "steps", steps, map[string]string{"0/2": "", "jobs1:0/2": "done", "jobs1:1/1": ""})
+			})
+		})
+	}
+}

@@ -31,7 +31,7 @@ func newTranslationRig(t *testing.T) *translationRig {
 func (r *translationRig) save() {
 	b := r.src.NewBatch()
 	b.SetQueue("q", Queue{MaxAttempts: 1, Lease: 1})
-	kit.Must(b.StageJobs(r.topic))(t)
+	kit.Must(b.StageJobs(r.topic))(r)
 	b.SetQueueFloor(id(1, 0), "q", QueueFloor{Jobs: r.table.Summary()})
 	kit.Check(r, b.Commit(false))
 	r.topic.Saved()
