@@ -369,12 +369,22 @@ func (t *Table) ForgetOldest() (Forgotten, error) {
 	}
 	// HistoryByAge lists the chunks of one millisecond from newest to oldest. Prefer the chunk with the lowest offsets, since
 	// removing it frees the most for GC.
-	runs, err := t.HistoryRuns(0, 1)
+	lowest, ok, err := t.FirstEntry(HistoryByOffset)
+	if !ok {
+		return Forgotten{}, cmp.Or(err, errMismatch)
+	}
+	oldest, err := t.Entries(HistoryByAge, first, 2)
 	if err != nil {
 		return Forgotten{}, err
 	}
-	if len(runs) > 0 && runs[0].Time == first.At {
-		first.Offset = runs[0].chunk
+	if len(oldest) == 2 && oldest[1].At == first.At {
+		runs, err := t.HistoryRuns(lowest.Offset, 1)
+		if err != nil {
+			return Forgotten{}, err
+		}
+		if len(runs) > 0 && runs[0].Time == first.At {
+			first.Offset = runs[0].chunk
+		}
 	}
 	return t.forgetChunk(first.At, first.Offset)
 }

@@ -159,9 +159,10 @@ func (s *Store) open(mode openMode) (err error) {
 		MaxOpenFiles:          maxOpenFiles,
 		DisableTableStats:     true,
 		L0StopWritesThreshold: 1000,
-		// Each flush has ids from all over their range, so each compaction of level 0 rewrites most of the next level.
-		L0CompactionThreshold: 8,
-		LBaseMaxBytes:         32 << 20,
+		// Each flush has ids from all over their range, so each compaction of level 0 rewrites most of the next level. That level
+		// is therefore small, and gets six flushes at a time. With more, each read would have to visit more tables.
+		L0CompactionThreshold: 12,
+		LBaseMaxBytes:         12 << 20,
 		// Both thresholds are out of reach: a commit must fail, not stall, when pebble cannot flush.
 		MemTableStopWritesThreshold: 1000,
 	}
