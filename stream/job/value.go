@@ -60,13 +60,11 @@ func encodeForOthers(value any) ([]byte, error) {
 
 // encodeCompactly returns JSON without HTML escapes, the form in which the note of a call is stored.
 func encodeCompactly(value any) ([]byte, error) {
-	var buffer bytes.Buffer
-	encoder := json.NewEncoder(&buffer)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(value); err != nil {
+	data, err := exactjson.MarshalUnescaped(value)
+	if err != nil {
 		return nil, errNoJSON(err)
 	}
-	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n")), nil
+	return data, nil
 }
 
 func errNoJSON(cause error) error {

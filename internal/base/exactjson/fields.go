@@ -14,9 +14,7 @@ import (
 // UnmarshalAll is Unmarshal that also returns the result of CheckFields. If the type has all fields, it decodes only once.
 func UnmarshalAll(data []byte, pointer any) (lost, err error) {
 	if !mayRound(data, pointer) {
-		decoder := json.NewDecoder(bytes.NewReader(data))
-		decoder.DisallowUnknownFields()
-		if decoder.Decode(pointer) == nil && decoder.InputOffset() == int64(len(data)) {
+		if unmarshalKnown(data, pointer) {
 			return nil, nil
 		}
 		reflect.ValueOf(pointer).Elem().SetZero()
