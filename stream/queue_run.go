@@ -127,6 +127,7 @@ type runWorker struct {
 	// would cost more, and all workers would contend for the lock of the parent context.
 	scope     context.Context
 	interrupt *context.CancelCauseFunc
+	deadlines *client.Deadlines // under scope
 }
 
 func (w *runWorker) Acquire(ctx context.Context) (*lease.Lease, error) {
@@ -143,9 +144,10 @@ func (w *runWorker) Limit(parent context.Context, lease *lease.Lease) (context.C
 		w.endScope()
 		w.interrupt = new(context.CancelCauseFunc)
 		w.scope, *w.interrupt = client.WithInterrupt(parent)
+		w.deadlines = client.NewDeadlines(w.scope)
 	}
 	lease.InterruptWith(w.interrupt)
-	return context.WithDeadline(w.scope, lease.FirstDeadline)
+	return w.deadlines.Next(lease.FirstDeadline)
 }
 
 func (w *runWorker) Acknowledge(l *lease.Lease, ack client.Ack) {
@@ -187,6 +189,7 @@ func (w *runWorker) Close() {
 
 func (w *runWorker) endScope() {
 	if w.interrupt != nil {
+		w.deadlines.Close()
 		(*w.interrupt)(nil)
 	}
 }

@@ -11,6 +11,7 @@
 //	outcome.go        what has become of a transaction
 //	queue_run.go      Queue.Run over a QueueDriver: workers, and the steps of a stop
 //	queue_handler.go  one call of a handler: interceptors, panics, and the acknowledgement
+//	queue_deadline.go the context that ends after MaxRunTime
 //	queue_life.go     how Queue.Close stops the calls of Run
 //	catchup.go        reading partitions up to their ends
 //	callbacks.go      interceptors and callbacks that panic
