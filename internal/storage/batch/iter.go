@@ -3,6 +3,7 @@ package batch
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -25,14 +26,28 @@ func (r *Record) Size() int { return len(r.Key) + len(r.Value) + len(r.headers) 
 // HeaderCount returns the number of headers.
 func (r *Record) HeaderCount() int { return r.headerCount }
 
-// AppendHeaders appends the headers to dst in their order and returns it. Keys are new strings, values alias the batch.
+// AppendHeaders appends the headers to dst in their order and returns it. Values alias the batch, and keys do not.
 func (r *Record) AppendHeaders(dst []kafka.Header) []kafka.Header {
+	dst = slices.Grow(dst, r.headerCount)
 	for i, n := 0, r.headerCount; n > 0; n-- {
 		var key, value []byte
 		key, value, i = header(r.headers, i)
-		dst = append(dst, kafka.Header{Key: string(key), Value: value})
+		dst = append(dst, kafka.Header{Key: headerKey(key), Value: value})
 	}
 	return dst
+}
+
+// headerKey returns a key as a string. The keys that most jobs have cost no allocation.
+func headerKey(key []byte) string {
+	switch string(key) {
+	case kafka.HeaderKind:
+		return kafka.HeaderKind
+	case kafka.HeaderJobID:
+		return kafka.HeaderJobID
+	case kafka.HeaderDue:
+		return kafka.HeaderDue
+	}
+	return string(key)
 }
 
 // Header returns the value of the last header of that key, and whether there is one. It does not allocate.
