@@ -10,22 +10,27 @@ import (
 type Batch struct {
 	batch.Batch
 	partition *Partition
-	last      int64      // LastOffset, without a look at the bytes
-	isPartial bool       // the log may have records that it lacks
-	wasCached bool       // it has come from the cache
-	countedIn int64      // the value of Reader.resets at which it was last read
-	at        position   // after the last record found
-	marks     []position // every markInterval offsets, as far as the batch has been read
+	last      int64   // LastOffset, without a look at the bytes
+	isPartial bool    // the log may have records that it lacks
+	wasCached bool    // it has come from the cache
+	countedIn int64   // the value of Reader.resets at which it was last read
+	cursor    *cursor // nil before the first Find, and if the batch has only one record
 
 	newer, older *Batch // in the cache; nil if it is not there
 }
 
 func newBatch(p *Partition, b batch.Batch) *Batch {
-	return &Batch{Batch: b, partition: p, last: b.LastOffset(), at: position{b.BaseOffset(), b.Iter()}}
+	return &Batch{Batch: b, partition: p, last: b.LastOffset()}
 }
 
 // WasCached reports whether the batch has come from the cache.
 func (b *Batch) WasCached() bool { return b.wasCached }
+
+// cursor is how far a batch has been read.
+type cursor struct {
+	at    position   // after the last record found
+	marks []position // every markInterval offsets
+}
 
 // position is an iterator whose next record is the first at or after offset.
 type position struct {
@@ -47,23 +52,31 @@ func (b *Batch) has(offset int64) bool {
 
 // Find reads the first record at or after offset, and reports whether there is one.
 func (b *Batch) Find(offset int64, r *batch.Record) bool {
+	if b.Count() == 1 { // as from a producer that waits for each record
+		only := b.Iter()
+		return only.Next(r) && r.Offset >= offset
+	}
+	if b.cursor == nil {
+		b.cursor = &cursor{at: position{b.BaseOffset(), b.Iter()}}
+	}
+	c := b.cursor
 	marked := b.BaseOffset()
-	if len(b.marks) > 0 {
-		marked = b.marks[len(b.marks)-1].offset
+	if len(c.marks) > 0 {
+		marked = c.marks[len(c.marks)-1].offset
 	}
 
-	if offset < b.at.offset || offset >= b.at.offset+markInterval { // start again at the last mark that is not after it
-		b.at = position{b.BaseOffset(), b.Iter()}
-		if i := sort.Search(len(b.marks), func(i int) bool { return b.marks[i].offset > offset }); i > 0 {
-			b.at = b.marks[i-1]
+	if offset < c.at.offset || offset >= c.at.offset+markInterval { // start again at the last mark that is not after it
+		c.at = position{b.BaseOffset(), b.Iter()}
+		if i := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].offset > offset }); i > 0 {
+			c.at = c.marks[i-1]
 		}
 	}
 
-	for b.at.iter.Next(r) {
-		b.at.offset = r.Offset + 1
-		if b.at.offset >= marked+markInterval {
-			b.marks = append(b.marks, b.at)
-			marked = b.at.offset
+	for c.at.iter.Next(r) {
+		c.at.offset = r.Offset + 1
+		if c.at.offset >= marked+markInterval {
+			c.marks = append(c.marks, c.at)
+			marked = c.at.offset
 		}
 		if r.Offset >= offset {
 			return true
