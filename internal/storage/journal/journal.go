@@ -72,7 +72,7 @@ type Journal struct {
 		current     int           // the file that takes new sync groups
 		open        *SyncGroup    // takes entries; nil: none has been staged since the last sync group began
 		unwritten   []*SyncGroup  // open, running and failed sync groups
-		spare       []byte        // the buffer of the last sync group
+		spares      [][]byte      // the buffers of the last sync groups; one fills while another is written
 		sharing     sharing
 		privacy     vfs.Privacy // of all targets
 

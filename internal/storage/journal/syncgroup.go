@@ -34,15 +34,40 @@ type stagedWriter struct {
 	mark int64
 }
 
-// maxSpare is the size of the largest buffer that is kept between sync groups.
+// maxSpare is how many bytes of buffers are kept between sync groups.
 const maxSpare = 256 << 10
 
 // newSyncGroup returns an empty sync group at the end of the current file. mu is held.
 func (j *Journal) newSyncGroup() *SyncGroup {
 	g := &SyncGroup{j: j, file: j.mu.current, pos: j.mu.generations[j.mu.current].end, done: make(chan struct{})}
-	g.data = append(j.mu.spare[:0], make([]byte, headerSize)...)
-	j.mu.spare = nil
+	g.data = append(j.takeSpare(), make([]byte, headerSize)...)
 	return g
+}
+
+// takeSpare returns an empty buffer, which may be nil. mu is held.
+func (j *Journal) takeSpare() []byte {
+	last := len(j.mu.spares) - 1
+	if last < 0 {
+		return nil
+	}
+	spare := j.mu.spares[last]
+	j.mu.spares = slices.Delete(j.mu.spares, last, last+1)
+	return spare[:0]
+}
+
+// keepSpare keeps a buffer for a later sync group, if need be in the place of the others. mu is held.
+func (j *Journal) keepSpare(buffer []byte) {
+	size := cap(buffer)
+	if size > maxSpare {
+		return
+	}
+	for _, spare := range j.mu.spares {
+		size += cap(spare)
+	}
+	if size > maxSpare {
+		j.mu.spares = nil
+	}
+	j.mu.spares = append(j.mu.spares, buffer)
 }
 
 // Join counts a caller that needs the sync group, so that its leader knows when all have come.
@@ -232,9 +257,7 @@ func (j *Journal) finish(g *SyncGroup, h header) (nextCallers int32) {
 	}
 	m.sharing.onSyncGroup(g)
 	m.unwritten = slices.DeleteFunc(m.unwritten, func(other *SyncGroup) bool { return other == g })
-	if cap(g.data) <= maxSpare {
-		m.spare = g.data
-	}
+	j.keepSpare(g.data)
 	g.data = nil
 	return nextCallers
 }
