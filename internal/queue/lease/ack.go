@@ -178,7 +178,6 @@ func (l *Lease) End(a Ack) {
 	a.isCommitted = a.isCommitted || (a.Type == Accept && l.job.MayStillSucceed())
 	e := l.eventOf(l.withOverrun(a))
 	e.Doubt = l.doubtAfter(&a)
-	l.running.Store(nil)
 	counts := l.kind != nil && l.handedOut && (!l.job.Is(jobtable.Cancelled) || a.isCommitted)
 	job := l.apply(e)
 	if counts && !l.revoked {

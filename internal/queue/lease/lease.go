@@ -58,7 +58,7 @@ type Lease struct {
 
 	// Steps; see doubtAfter.
 	hasReadNotes, hasSettledDoubt, hasLostStep bool
-	running                                    atomic.Pointer[[]client.RunningStep] // see BeginStep
+	running                                    runningSteps
 
 	peeked map[string]int64 // the number of a message by its box; see mail.go
 

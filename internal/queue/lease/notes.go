@@ -5,12 +5,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/queue/notes"
@@ -190,52 +188,4 @@ func (l *Lease) Children(names []string) (children []notes.Child, _ error) {
 		}
 	}
 	return children, nil
-}
-
-// maxRunningSteps bounds what a timeline shows of a handler with many goroutines.
-const maxRunningSteps = 32
-
-// BeginStep has the job's timeline show a step until one of its notes is saved. It needs no lock.
-func (l *Lease) BeginStep(step client.RunningStep) {
-	l.changeSteps(step.Name, &step)
-}
-
-func (l *Lease) endStep(note string) {
-	if verb, name := callnote.Split(callnote.CallOf(note)); verb == callnote.Step {
-		l.changeSteps(name, nil)
-	}
-}
-
-// changeSteps removes the step with a name, and adds another unless that is nil.
-func (l *Lease) changeSteps(name string, added *client.RunningStep) {
-	for {
-		old := l.running.Load()
-		var steps []client.RunningStep
-		if old != nil {
-			steps = slices.DeleteFunc(slices.Clone(*old), func(s client.RunningStep) bool { return s.Name == name })
-		}
-		if added != nil && len(steps) < maxRunningSteps {
-			steps = append(steps, *added)
-		}
-		changed := &steps
-		if len(steps) == 0 {
-			changed = nil
-		}
-		if l.running.CompareAndSwap(old, changed) {
-			return
-		}
-	}
-}
-
-// Events returns the timeline events of the running attempt and of its running steps. It needs the lock.
-func (l *Lease) Events() []jobtable.Event {
-	events := []jobtable.Event{{
-		Kind: jobtable.EventAttempt, Outcome: jobtable.OutcomeRunning, Time: l.startedAt, Count: int64(l.Attempt), Worker: l.holder.Name,
-	}}
-	for _, step := range *cmp.Or(l.running.Load(), new([]client.RunningStep)) {
-		events = append(events, jobtable.Event{
-			Kind: callnote.Step, Name: step.Name, Outcome: jobtable.OutcomeRunning, Time: step.Began, Worker: l.holder.Name,
-		})
-	}
-	return events
 }

@@ -3,7 +3,8 @@
 //
 //   - lease.go and ack.go have the life of a lease, and holder.go how it runs out. The lease of a handler in this process does not run
 //     out; see overrun.go.
-//   - notes.go has what a handler does with its job's notes, and pin.go how it commits records together with them.
+//   - notes.go has what a handler does with its job's notes, and pin.go how it commits records together with them. steps.go
+//     shows its running steps.
 //   - A numbered lease ends only by its holder or by its time, not with this process; see numbered.go.
 //   - cancel.go cancels jobs, which may be in work.
 //
