@@ -82,10 +82,10 @@ func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, erro
 		return Ticket{}, err
 	}
 	in, err := j.backend().OpenIntake(ctx, j.queue, r.Topic)
-	switch {
+	switch id, _ := r.header(HeaderJobID); {
 	case err != nil:
 		return Ticket{}, err
-	case r.jobID() == "":
+	case len(id) == 0:
 		return produceJob(ctx, p, r)
 	case r.hasHeader(HeaderReplace):
 		return enqueueReplacement(ctx, in, p, r)

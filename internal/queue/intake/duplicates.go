@@ -2,7 +2,7 @@ package intake
 
 import (
 	"context"
-	"slices"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 )
@@ -11,27 +11,55 @@ import (
 type Watch struct {
 	intake   *Intake
 	id       string
-	blockers map[ledger.Place]ledger.Place // for each duplicate, the job that blocks its id
+	next     *Watch                        // an older one of the same id; the lock of the watches guards it
+	blockers map[ledger.Place]ledger.Place // for each duplicate, the job that blocks its id; the queue's lock guards it
+}
+
+// watches has a lock of its own, so that a producer does not wait for a round before it produces its record. That lock is a leaf.
+type watches struct {
+	sync.Mutex
+	byID map[string]*Watch // the newest
 }
 
 // WatchID returns a watch that collects the duplicates of an id. Call it before producing a record with that id, and Close the watch
-// afterwards.
+// afterwards. Neither call takes the queue's lock.
 func (in *Intake) WatchID(id string) *Watch {
-	w := &Watch{intake: in, id: id, blockers: map[ledger.Place]ledger.Place{}}
-	in.queue.Mu.Lock()
-	defer in.queue.Mu.Unlock()
-	in.watches[id] = append(in.watches[id], w)
+	w := &Watch{intake: in, id: id}
+	in.watches.Lock()
+	defer in.watches.Unlock()
+	w.next = in.watches.byID[id]
+	in.watches.byID[id] = w
 	return w
 }
 
 // Close ends the watch.
 func (w *Watch) Close() {
-	in := w.intake
-	in.queue.Mu.Lock()
-	defer in.queue.Mu.Unlock()
-	in.watches[w.id] = slices.DeleteFunc(in.watches[w.id], func(other *Watch) bool { return other == w })
-	if len(in.watches[w.id]) == 0 {
-		delete(in.watches, w.id)
+	all := &w.intake.watches
+	all.Lock()
+	defer all.Unlock()
+	newest := all.byID[w.id]
+	for link := &newest; *link != nil; link = &(*link).next {
+		if *link == w {
+			*link = w.next
+			break
+		}
+	}
+	if newest == nil {
+		delete(all.byID, w.id)
+	} else {
+		all.byID[w.id] = newest
+	}
+}
+
+// noteDuplicate tells the watches of an id which job blocks a record. It needs the queue's lock.
+func (all *watches) noteDuplicate(id string, record, blocker ledger.Key) {
+	all.Lock()
+	defer all.Unlock()
+	for w := all.byID[id]; w != nil; w = w.next {
+		if w.blockers == nil {
+			w.blockers = map[ledger.Place]ledger.Place{}
+		}
+		w.blockers[record.Place()] = blocker.Place()
 	}
 }
 
@@ -66,9 +94,7 @@ func (in *Intake) NoteAttached(p *ledger.Partition) { in.of(p).duplicatesFrom = 
 // NoteDuplicate tells the watches of an id that a record was classified as a duplicate of blocker, and remembers that for external
 // producers. It needs the lock.
 func (in *Intake) NoteDuplicate(id string, record, blocker ledger.Key) {
-	for _, w := range in.watches[id] {
-		w.blockers[record.Place()] = blocker.Place()
-	}
+	in.watches.noteDuplicate(id, record, blocker)
 
 	d := &in.duplicates
 	if !d.isWanted {

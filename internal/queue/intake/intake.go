@@ -18,7 +18,7 @@ type Intake struct {
 	ids    *ids.Registry
 	of     func(*ledger.Partition) *Partition
 
-	watches    map[string][]*Watch // by id
+	watches    watches
 	duplicates recentDuplicates
 }
 
@@ -29,7 +29,7 @@ type Partition struct {
 
 // New returns an intake. of returns the same value for each call with one partition.
 func New(q *ledger.Queue, reader *query.Reader, registry *ids.Registry, of func(*ledger.Partition) *Partition) *Intake {
-	return &Intake{queue: q, reader: reader, ids: registry, of: of, watches: map[string][]*Watch{}}
+	return &Intake{queue: q, reader: reader, ids: registry, of: of, watches: watches{byID: map[string]*Watch{}}}
 }
 
 // CheckTopic returns kafka.ErrInvalidConfig unless the queue works on the topic.
