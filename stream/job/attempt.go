@@ -13,16 +13,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// attempt is the state that the calls of one run of a handler share. The handler's context carries it.
+// attempt is the state that the calls of one run of a handler share.
 type attempt struct {
-	ctx      context.Context // the handler's
-	queue    *Queue
-	kind     string
-	retry    Retry // the kind's
-	delivery *stream.Delivery
-	watcher  watcher // nil outside rehearsals and tests
-	past     past
-	steps    stepNames
+	*handlerRun
+	past  past
+	steps stepNames
 
 	mu struct {
 		sync.Mutex
@@ -78,11 +73,9 @@ type pause struct {
 // has another.
 const clockSlack = time.Minute
 
-type attemptKey struct{}
-
 func attemptOf(ctx context.Context) (*attempt, error) {
-	if a, ok := usercode.OrBackground(ctx).Value(attemptKey{}).(*attempt); ok {
-		return a, nil
+	if r, ok := usercode.OrBackground(ctx).Value(runKey{}).(*handlerRun); ok {
+		return r.attempt(), nil
 	}
 	return nil, invalid("the context is not that of a handler of package job")
 }
@@ -164,8 +157,3 @@ func (a *attempt) wait(p pause) error {
 }
 
 func (a *attempt) suspend(until time.Time) error { return a.wait(pause{until: until}) }
-
-// logAttrs names the job in a logged line.
-func (a *attempt) logAttrs(more ...any) []any {
-	return append(a.queue.logAttrs(a.kind, a.delivery), more...)
-}

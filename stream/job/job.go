@@ -17,16 +17,17 @@ type Job[A any] struct {
 	Args A
 	*stream.Delivery
 
-	attempt attempt
-	codec   stream.Codec[A] // of its kind
+	run   handlerRun
+	codec stream.Codec[A] // of its kind
 }
 
 // currentAttempt returns the job's attempt, or a stand-in if the application has built the Job from a delivery itself.
 func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
-	if j.attempt.queue != nil {
-		return &j.attempt
+	if j.run.queue != nil {
+		return j.run.attempt()
 	}
-	return &attempt{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: client.LoggerOrDefault(nil)}, delivery: j.Delivery}
+	standIn := &handlerRun{ctx: usercode.OrBackground(ctx), queue: &Queue{logger: client.LoggerOrDefault(nil)}, delivery: j.Delivery}
+	return standIn.attempt()
 }
 
 // Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see stream.Delivery.Finish. With a nil

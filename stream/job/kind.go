@@ -176,14 +176,14 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 // run makes one attempt.
 func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watcher, fn func(context.Context, *Job[A]) error) error {
 	j := &Job[A]{Delivery: d, codec: k.Codec}
-	a := &j.attempt
-	a.queue = q
-	a.kind = k.Name
-	a.retry = Retry{MaxAttempts: k.MaxAttempts, Timeout: k.Timeout, Backoff: k.Backoff}
-	a.delivery = d
-	a.watcher = w
+	r := &j.run
+	r.queue = q
+	r.kind = k.Name
+	r.retry = Retry{MaxAttempts: k.MaxAttempts, Timeout: k.Timeout, Backoff: k.Backoff}
+	r.delivery = d
+	r.watcher = w
 
-	return a.run(ctx, func(ctx context.Context) error {
+	return r.run(ctx, func(ctx context.Context) error {
 		lost, err := k.decode(d.Value, &j.Args)
 		if w != nil && !w.begin(cmp.Or(err, lost)) {
 			return nil
@@ -195,7 +195,7 @@ func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watch
 			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
 		}
 		if lost != nil && q.isFirstWarning(k.Name, lost.Error()) {
-			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", a.logAttrs("error", lost)...)
+			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", r.logAttrs("error", lost)...)
 		}
 		return fn(ctx, j)
 	})

@@ -27,9 +27,9 @@ func TestStoreWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 
 func TestStoreWaitsForTheEndOfTheLastTransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := &attempt{ctx: t.Context(), queue: &Queue{logger: slog.New(slog.DiscardHandler)}, delivery: &stream.Delivery{}}
+		run := &handlerRun{ctx: t.Context(), queue: &Queue{logger: slog.New(slog.DiscardHandler)}, delivery: &stream.Delivery{}}
 		results := []error{stream.ErrDiskFull, kafka.ErrConcurrentTxns, nil}
-		kit.Check(t, a.whenThereIsRoom(func() (err error) {
+		kit.Check(t, run.attempt().whenThereIsRoom(func() (err error) {
 			err, results = results[0], results[1:]
 			return err
 		}))

@@ -1,10 +1,12 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync/atomic"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
@@ -14,83 +16,129 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
+// handlerRun is one run of a handler. The handler's context carries it.
+type handlerRun struct {
+	ctx      context.Context // the handler's
+	queue    *Queue
+	kind     string
+	retry    Retry // the kind's
+	delivery *stream.Delivery
+	watcher  watcher // nil outside rehearsals and tests
+
+	calls atomic.Pointer[attempt] // nil before the first call, since it is large and most handlers make none
+}
+
+// attempt returns the state of the handler's calls.
+func (r *handlerRun) attempt() *attempt {
+	if r.calls.Load() == nil {
+		r.calls.CompareAndSwap(nil, &attempt{handlerRun: r})
+	}
+	return r.calls.Load()
+}
+
+type runKey struct{}
+
+// runContext is the context that a handler gets. It is only a pointer, so that it costs no allocation.
+type runContext struct{ run *handlerRun }
+
+func (c runContext) Deadline() (time.Time, bool) { return c.run.ctx.Deadline() }
+func (c runContext) Done() <-chan struct{}       { return c.run.ctx.Done() }
+func (c runContext) Err() error                  { return c.run.ctx.Err() }
+
+func (c runContext) Value(key any) any {
+	if key == (runKey{}) {
+		return c.run
+	}
+	return c.run.ctx.Value(key)
+}
+
 // run calls the handler, and returns what becomes of the job.
-func (a *attempt) run(ctx context.Context, handler func(context.Context) error) (err error) {
-	number := a.delivery.Attempt // the handler may change the field
+func (r *handlerRun) run(ctx context.Context, handler func(context.Context) error) (err error) {
+	number := r.delivery.Attempt // the handler may change the field
 	whole := ctx
-	if a.retry.Timeout > 0 {
+	if r.retry.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, a.retry.Timeout)
+		ctx, cancel = context.WithTimeout(ctx, r.retry.Timeout)
 		defer cancel()
 	}
-	a.ctx = ctx
-	hidden.Of(a.delivery).Steps = &a.steps
+	r.ctx = ctx
+	hidden.Of(r.delivery).Steps = r
 
 	hasReturned := false
 	defer func() {
 		var panicked any
 		if !hasReturned {
 			panicked = recover()
-			err = a.reportCrash("the handler", panicked)
+			err = r.reportCrash("the handler", panicked)
 		}
-		a.awaitShieldedSteps()
-		err = a.outcome(err, number)
-		if a.watcher != nil {
-			a.watcher.end(err)
+		if a := r.calls.Load(); a != nil {
+			a.awaitShieldedSteps()
 		}
-		a.queue.logOutcome(whole, a.kind, a.delivery, number, err)
+		err = r.outcome(err, number)
+		if r.watcher != nil {
+			r.watcher.end(err)
+		}
+		r.queue.logOutcome(whole, r.kind, r.delivery, number, err)
 		if !hasReturned && panicked == nil {
 			client.SetExitError(whole, err)
 		}
 	}()
-	err = usercode.SafeError(handler(context.WithValue(ctx, attemptKey{}, a)))
+	err = usercode.SafeError(handler(runContext{r}))
 	hasReturned = true
 	return err
 }
 
 // reportCrash logs code that has not returned, and makes an error of it. panicked is nil after runtime.Goexit.
-func (a *attempt) reportCrash(what string, panicked any) error {
+func (r *handlerRun) reportCrash(what string, panicked any) error {
 	err := fmt.Errorf("%s called runtime.Goexit", what)
 	if panicked != nil {
 		err = fmt.Errorf("%s panicked: %v", what, panicked)
 	}
-	a.queue.logger.Error("job handler panicked or exited", a.logAttrs("error", err, "stack", string(debug.Stack()))...)
+	r.queue.logger.Error("job handler panicked or exited", r.logAttrs("error", err, "stack", string(debug.Stack()))...)
 	return err
 }
 
 // outcome adds what the calls have decided, and the kind's MaxAttempts and Backoff, to the result of a handler.
-func (a *attempt) outcome(err error, number int) error {
-	if decided := a.decision(); decided != nil {
-		err = decided
+func (r *handlerRun) outcome(err error, number int) error {
+	a := r.calls.Load()
+	if a != nil {
+		err = cmp.Or(a.decision(), err)
 	}
 	if err == nil || kafka.UsesNoAttempt(err) || stream.IsRejection(err) {
 		return err
 	}
-	if failure := a.stepFailureIn(err); failure != nil {
-		return stream.Reject(failure)
+	if a != nil {
+		if failure := a.stepFailureIn(err); failure != nil {
+			return stream.Reject(failure)
+		}
 	}
-	if a.retry.MaxAttempts > 0 && number >= a.retry.MaxAttempts {
+	if r.retry.MaxAttempts > 0 && number >= r.retry.MaxAttempts {
 		return stream.Reject(err)
 	}
 
-	if _, hasDelay := stream.DelayOf(err); a.retry.Backoff != nil && !hasDelay {
-		err = stream.RetryAfter(a.backoff(nil, number), err)
+	if _, hasDelay := stream.DelayOf(err); r.retry.Backoff != nil && !hasDelay {
+		err = stream.RetryAfter(r.backoff(nil, number), err)
 	}
-	if a.queue.exceedsMaxAttempts(a.retry.MaxAttempts) {
+	if r.queue.exceedsMaxAttempts(r.retry.MaxAttempts) {
 		err = kafka.Extend(err)
 	}
 	return err
 }
 
 // backoff returns the delay after a failed attempt: by a step's function, or else by the kind's or the queue's.
-func (a *attempt) backoff(ofStep func(int) time.Duration, number int) time.Duration {
-	b := client.JobBackoff{Logger: a.queue.logger, Queue: a.queue.config.Group}
-	for _, b.Custom = range []func(int) time.Duration{ofStep, a.retry.Backoff, a.queue.config.Backoff} {
+func (r *handlerRun) backoff(ofStep func(int) time.Duration, number int) time.Duration {
+	b := client.JobBackoff{Logger: r.queue.logger, Queue: r.queue.config.Group}
+	for _, b.Custom = range []func(int) time.Duration{ofStep, r.retry.Backoff, r.queue.config.Backoff} {
 		if b.Custom != nil {
 			break
 		}
 	}
 	return b.Delay(number)
+}
+
+// logAttrs names the job in a logged line.
+func (r *handlerRun) logAttrs(more ...any) []any {
+	return append(r.queue.logAttrs(r.kind, r.delivery), more...)
 }
 
 func (q *Queue) exceedsMaxAttempts(attempts int) bool {

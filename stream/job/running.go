@@ -20,7 +20,7 @@ import (
 
 // handlerFunction is on the stack of a handler's own goroutine, and stepFunction is on the stack of a step's function.
 const (
-	handlerFunction = "github.com/runnelmq/runnel/stream/job.(*attempt).run"
+	handlerFunction = "github.com/runnelmq/runnel/stream/job.(*handlerRun).run"
 	stepFunction    = "github.com/runnelmq/runnel/stream/job.(*call).callStep"
 )
 
@@ -51,15 +51,15 @@ func (c *call) enterStep() error {
 
 // callStep calls the function of a step.
 func (c *call) callStep(ctx context.Context, fn func(context.Context) error) error {
-	ctx = context.WithValue(ctx, stepKey{}, c.outermost())
-	ctx, leave := c.steps.enter(ctx, c.name)
-	defer leave()
+	step := &stepContext{Context: ctx, call: c}
+	c.steps.enter(step)
+	defer c.steps.leave(step)
 	c.began = c.now().UnixMilli()
 	c.past.source.BeginStep(client.RunningStep{Name: c.name, Began: c.began})
 	if c.watcher != nil {
-		return c.watcher.runStep(c, func() error { return fn(ctx) })
+		return c.watcher.runStep(c, func() error { return fn(step) })
 	}
-	return fn(ctx)
+	return fn(step)
 }
 
 // outermost returns the step that the call is inside, or else the call itself.
