@@ -8,8 +8,8 @@ import (
 )
 
 // Deadlines makes the contexts of handlers that run one after the other under one parent, which has no deadline. They behave like those
-// of context.WithDeadline. But such a context costs a timer and an entry in its parent, which only a handler that waits has a use for. So
-// it is made when it is first needed. Only one goroutine may call the methods of Deadlines.
+// of context.WithDeadline. But such a context costs a timer and an entry in its parent, which only a handler that looks at it needs. So it
+// is made at the first look. Only one goroutine may call the methods of Deadlines.
 type Deadlines struct {
 	parent  context.Context
 	current atomic.Pointer[lazyDeadline]
@@ -43,10 +43,11 @@ func (d *Deadlines) Next(deadline time.Time) (_ context.Context, cancel context.
 // Close stops watching the parent.
 func (d *Deadlines) Close() { d.detach() }
 
-// lazyDeadline is a context that answers by itself as long as it has not ended and nobody waits for that.
+// lazyDeadline is a context that leaves its answers to one of package context, which it resolves to when it is first needed.
 type lazyDeadline struct {
 	parent   context.Context
 	deadline time.Time
+	wasAsked atomic.Bool // Err has been called
 
 	mu          sync.Mutex // for changes of the rest
 	isCancelled atomic.Bool
@@ -62,8 +63,9 @@ func (c *lazyDeadline) Deadline() (time.Time, bool) { return c.deadline, true }
 
 func (c *lazyDeadline) Done() <-chan struct{} { return c.resolve().Done() }
 
+// Err answers by itself only the first call, which QueueRun makes. A handler may ask in a loop, and the resolved context reads no clock.
 func (c *lazyDeadline) Err() error {
-	if c.isUntouched() {
+	if c.resolved.Load() == nil && !c.wasAsked.Swap(true) && c.isUntouched() {
 		return nil
 	}
 	return c.resolve().Err()
