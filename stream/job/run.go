@@ -46,8 +46,11 @@ func (c runContext) Done() <-chan struct{}       { return c.run.ctx.Done() }
 func (c runContext) Err() error                  { return c.run.ctx.Err() }
 
 func (c runContext) Value(key any) any {
-	if key == (runKey{}) {
+	switch key.(type) {
+	case runKey:
 		return c.run
+	case stepKey: // each call asks, and a step further up is not of this run
+		return nil
 	}
 	return c.run.ctx.Value(key)
 }

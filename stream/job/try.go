@@ -309,6 +309,9 @@ func (t *try) retryAfter(ctx context.Context, delay time.Duration, cause error) 
 // isInBackoff reports whether the step's next attempt is not due yet. If the clock is now before the start of the backoff, it is wrong or
 // was wrong then, and cannot tell. The backoff then counts as over, since the queue has timed the job's wait by the monotonic clock.
 func (t *try) isInBackoff() bool {
+	if t.state.Until.IsZero() {
+		return false
+	}
 	now := t.now()
 	hasClockGoneBack := now.Add(clockSlack).Before(t.state.Since)
 	return now.Before(t.state.Until) && !hasClockGoneBack

@@ -131,7 +131,7 @@ func decodeOrNone[T any](data []byte) (T, error) {
 func ignoresValue[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[struct{}]() }
 
 func checkShape[T any](data []byte, value *T, by writer) error {
-	if exactjson.DecodesItself(reflect.TypeFor[T]()) || (isScalar[T]() && !bytes.Contains(data, []byte("null"))) {
+	if (isScalar[T]() && !bytes.Contains(data, []byte("null"))) || exactjson.DecodesItself(reflect.TypeFor[T]()) {
 		return nil
 	}
 	again, err := json.Marshal(value)
