@@ -111,5 +111,5 @@
 //
 // Locks: Coordinator.admin, then the lock of the queue's ledger, then whatever Host and Log take. The queue's lock is released
 // for the syncs of rounds, logs and copies. Coordinator.mu, Queue.inbox and the locks of the cache and the throttle are leaves,
-// so the broker can notify under any lock.
+// so the broker can notify under any lock. So are the locks of the watches of ids and of a lease's running steps.
 package queue

@@ -57,3 +57,37 @@ func TestWaitForAStalledQueueEnds(t *testing.T) {
 		kit.Eq(f, "wait for a closed queue", waitOf(time.Hour, "jobs", 1000), 0)
 	})
 }
+
+// Each watch of an id learns of its duplicates until it is closed, whichever of the others are closed before.
+func TestWatchesOfOneID(t *testing.T) {
+	for closed := range 3 {
+		withLimits(t, ledger.TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
+			var watches []*intake.Watch
+			for range 3 {
+				watches = append(watches, f.queue.Intake.WatchID("a"))
+			}
+			watches[closed].Close()
+			f.log.add(repeat(2, record{id: "a"})...)
+			for i, w := range watches {
+				job := kit.Must(w.JobOf(f.Context(), ledger.Place{TopicPartition: jobs, Offset: 1}))(f)
+				kit.Eq(f, "it knows of the duplicate", job.Offset == 0, i != closed)
+				w.Close()
+			}
+		})
+	}
+}
+
+// A producer whose record is durable does not wait for the sync of later records.
+func TestWatchWaitsForNoLaterRecord(t *testing.T) {
+	withLimits(t, ledger.TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
+		f.member.Leave() // so that only the watch has the queue read
+		w := f.queue.Intake.WatchID("a")
+		defer w.Close()
+		f.log.add(record{id: "a"})
+		f.log.change(func() { f.log.syncTime = time.Second })
+		f.log.write(record{id: "b"})
+		began := time.Now()
+		kit.Must(w.JobOf(f.Context(), ledger.Place{TopicPartition: jobs}))(f)
+		kit.Eq(f, "wait", time.Since(began), 0)
+	})
+}
