@@ -351,3 +351,17 @@ func TestVarints(t *testing.T) {
 		t.Error("33 bits are taken")
 	}
 }
+
+func TestHeadersOfAJobAreOneAllocation(t *testing.T) {
+	kit.CountsExactAllocations(t)
+	want := []kafka.Header{{Key: kafka.HeaderJobID, Value: []byte("a")}, {Key: kafka.HeaderDue}, {Key: kafka.HeaderKind, Value: []byte{}}}
+	var builder Builder
+	builder.Reset(nil)
+	builder.Append(0, nil, nil, want)
+	records := builder.Seal(NoProducer()).Iter()
+	var r Record
+	records.Next(&r)
+	var headers []kafka.Header
+	kit.Eq(t, "allocations", testing.AllocsPerRun(100, func() { headers = r.AppendHeaders(nil) }), 1)
+	kit.Eq(t, "headers", headers, want)
+}

@@ -50,6 +50,15 @@ func CountsCosts(t testing.TB) {
 	}
 }
 
+// CountsExactAllocations is CountsCosts that also skips the test with the race detector, under which pools drop values at random.
+func CountsExactAllocations(t testing.TB) {
+	t.Helper()
+	CountsCosts(t)
+	if buildSetting("-race") == "true" {
+		t.Skip("the race detector adds allocations")
+	}
+}
+
 // buildSetting returns the value of a flag with which the test was built, or "".
 func buildSetting(key string) string {
 	if info, ok := debug.ReadBuildInfo(); ok {
