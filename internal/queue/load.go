@@ -19,7 +19,7 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 	if t.Jobs != nil {
 		return nil
 	}
-	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.ledger.Limits.Table)
+	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.ledger.Limits.Table.SharedBy(len(q.ledger.Settings.Topics)))
 	err := t.Jobs.Replay(func(n int32) (*jobtable.Table, error) {
 		if int(n) >= len(t.Partitions) {
 			// The queue has no such partition. Without a table, Replay skips its changes.

@@ -153,6 +153,7 @@ func (b *Book) keepTimeline(p *ledger.Partition, d *departure) (isDone bool, err
 	r.Offset = d.report.Entry.Offset
 	r.WithValues = p.Queue.Settings.KeepValues || sabotage.On(sabotage.SecretKept)
 	if d.hasNotes {
+		r.Expect(&d.totals)
 		if isDone, err := r.Step(p); !isDone {
 			return false, err
 		}

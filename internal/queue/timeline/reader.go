@@ -45,6 +45,11 @@ type Reader struct {
 	undos    []jobtable.Note // of the kinds jobtable.UndoNote and UndoJobNote
 }
 
+// Expect makes room for the events of a job with these totals.
+func (r *Reader) Expect(totals *jobtable.NoteTotals) {
+	r.events = slices.Grow(r.events, int(min(max(totals.Notes+totals.Events, 0), firstShown)))
+}
+
 // Step reads further notes, and reports whether those were the last.
 func (r *Reader) Step(p *ledger.Partition) (isDone bool, err error) {
 	q := p.Queue
@@ -108,28 +113,29 @@ func (r *Reader) addUndo(n jobtable.Note) {
 }
 
 // Events returns the timeline: the job's parent, its own events in their order, its children, and its undos. The events in present come
-// after the job's stored events. Call it once Step has reported that it is done.
+// after the job's stored events. Call it only once, after Step has reported that it is done.
 func (r *Reader) Events(
 	p *ledger.Partition, totals *jobtable.NoteTotals, link *jobtable.Link, present ...jobtable.Event,
 ) (events []jobtable.Event, err error) {
-	if link != nil {
-		events = append(events, jobtable.Event{Kind: jobtable.EventParent, Name: link.Name, Place: link.Parent})
-	}
 	slices.SortFunc(r.events, func(a, b jobtable.Event) int { return cmp.Compare(a.Order, b.Order) })
 	own := withoutCopy(r.events)
 	overwritten := totals.Events - r.slots + int64(len(r.events)-len(own))
 	r.children.endCalls(own)
-	events = append(events, shorten(merge(append(own, present...)), overwritten)...)
+	events = shorten(merge(append(own, present...)), overwritten)
+	if link != nil {
+		events = slices.Insert(events, 0, jobtable.Event{Kind: jobtable.EventParent, Name: link.Name, Place: link.Parent})
+	}
 	if r.WithValues { // the job has forgotten those of earlier rounds
 		err = addValues(p, r.Offset, events[roundStart(events):])
 	}
 	undos, undoErr := r.undoEvents()
-	return slices.Concat(events, r.children.events(), undos), cmp.Or(err, undoErr)
+	return append(append(events, r.children.events()...), undos...), cmp.Or(err, undoErr)
 }
 
 // merge combines the events of one message, and those of a step that is running again. It keeps the first event, and gives it the outcome
-// of the last.
-func merge(events []jobtable.Event) (merged []jobtable.Event) {
+// of the last. It overwrites events.
+func merge(events []jobtable.Event) []jobtable.Event {
+	merged := events[:0]
 	messages := map[int64]int{}
 	steps := map[string]int{}
 	for _, e := range events {

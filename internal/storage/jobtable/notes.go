@@ -242,10 +242,14 @@ func (t *Table) NoteTotals(offset int64) (NoteTotals, error) {
 }
 
 // FindNoteTotals is like NoteTotals, but also reports whether totals are stored. They are the first note that RemoveNotes removes.
-func (t *Table) FindNoteTotals(offset int64) (totals NoteTotals, found bool, err error) {
+func (t *Table) FindNoteTotals(offset int64) (_ NoteTotals, found bool, _ error) {
 	if totals, ok := t.totalsInWork[offset]; ok {
 		return totals, true, nil
 	}
+	return t.readNoteTotals(offset)
+}
+
+func (t *Table) readNoteTotals(offset int64) (totals NoteTotals, found bool, err error) {
 	found, err = t.readNote(offset, noteTotals, "", func(value []byte) (err error) {
 		totals, err = decodeNoteTotals(value)
 		return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 	"strings"
 )
 
@@ -28,11 +29,11 @@ type jobNotes struct{ notes []Note }
 
 // find returns the position of a note, or where it belongs.
 func (j *jobNotes) find(kind NoteKind, name string) (_ int, found bool) {
-	return slices.BinarySearchFunc(j.notes, Note{Kind: kind, Name: name}, func(a, b Note) int {
-		if a.Kind != b.Kind {
-			return cmp.Compare(a.Kind, b.Kind)
+	return sort.Find(len(j.notes), func(n int) int {
+		if other := j.notes[n].Kind; other != kind {
+			return cmp.Compare(kind, other)
 		}
-		return strings.Compare(a.Name, b.Name)
+		return strings.Compare(name, j.notes[n].Name)
 	})
 }
 

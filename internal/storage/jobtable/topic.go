@@ -16,6 +16,14 @@ var DefaultLimits = Limits{
 	HeadLength: 128, YoungKeys: 65536, DeltaBytes: 2 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
 }
 
+// SharedBy returns the limits for one of a queue's topics, so that a few busy topics take no more memory than one. They shrink to a
+// quarter at most, since frequent checkpoints cost more than that memory.
+func (l Limits) SharedBy(topics int) Limits {
+	n := min(max(topics, 1), 4)
+	l.YoungKeys, l.DeltaBytes, l.CacheBytes = l.YoungKeys/n, l.DeltaBytes/n, l.CacheBytes/n
+	return l
+}
+
 // Topic is the tables of one queue in one topic, and the ids of their jobs. They are stored together.
 type Topic struct {
 	store  Store
