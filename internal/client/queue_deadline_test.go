@@ -19,7 +19,9 @@ func observeContext(events []string, isLazy bool) (seen []string) {
 	type key struct{}
 	parent, interrupt := context.WithCancelCause(context.WithValue(context.Background(), key{}, "value"))
 	defer interrupt(nil)
-	next := func(deadline time.Time) (context.Context, context.CancelFunc) { return context.WithDeadline(parent, deadline) }
+	next := func(deadline time.Time) (context.Context, context.CancelFunc) {
+		return context.WithDeadline(parent, deadline)
+	}
 	if isLazy {
 		deadlines := NewDeadlines(parent)
 		defer deadlines.Close()

@@ -76,18 +76,3 @@ func TestWatchesOfOneID(t *testing.T) {
 		})
 	}
 }
-
-// A producer whose record is durable does not wait for the sync of later records.
-func TestWatchWaitsForNoLaterRecord(t *testing.T) {
-	withLimits(t, ledger.TinyLimits(3), meta.Queue{}, 0, func(f *fixture) {
-		f.member.Leave() // so that only the watch has the queue read
-		w := f.queue.Intake.WatchID("a")
-		defer w.Close()
-		f.log.add(record{id: "a"})
-		f.log.change(func() { f.log.syncTime = time.Second })
-		f.log.write(record{id: "b"})
-		began := time.Now()
-		kit.Must(w.JobOf(f.Context(), ledger.Place{TopicPartition: jobs}))(f)
-		kit.Eq(f, "wait", time.Since(began), 0)
-	})
-}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
@@ -31,11 +30,6 @@ func (r *Reader) CatchUpTo(p *ledger.Partition, end int64) *CatchUp {
 // BeginCatchUp returns a CatchUp whose goal is the current end of the log, and syncs the log up to that end. An error is kept in the
 // CatchUp.
 func (r *Reader) BeginCatchUp(ctx context.Context, p *ledger.Partition, tasks Tasks) *CatchUp {
-	return r.beginCatchUpThrough(ctx, p, tasks, math.MaxInt64)
-}
-
-// beginCatchUpThrough is BeginCatchUp with a goal that has no record after the offset last. So it does not wait for the sync of such records.
-func (r *Reader) beginCatchUpThrough(ctx context.Context, p *ledger.Partition, tasks Tasks, last int64) *CatchUp {
 	q := p.Queue
 	c := &CatchUp{reader: r, partition: p, tasks: tasks}
 	if c.err = q.LockWithin(ctx); c.err != nil {
@@ -46,16 +40,15 @@ func (r *Reader) beginCatchUpThrough(ctx context.Context, p *ledger.Partition, t
 	r.ids.NoteLookup(p)
 	bounds := p.Bounds
 	c.goal = p.GoalBehindTxns(bounds.End)
-	c.goal.End = min(bounds.End-1, last) + 1
 	c.err = p.Failure.Err
 	q.UnlockAndSave()
 
 	switch {
-	case c.isDone || bounds.Durable >= c.goal.End:
+	case c.isDone || bounds.Durable >= bounds.End:
 	case q.IsReadOnly:
 		c.goal.End = bounds.Durable
 	default:
-		c.err = p.Log.Sync(c.goal.End)
+		c.err = p.Log.Sync(bounds.End)
 		c.isDone = c.err != nil
 	}
 	return c

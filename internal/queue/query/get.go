@@ -109,7 +109,9 @@ func (r *Reader) withPartition(ctx context.Context, at ledger.Place, fn func(*le
 	p := q.Partition(at.TopicPartition)
 	if p != nil && at.Offset >= 0 && !p.HasRead(at.Offset) {
 		q.UnlockAndSave()
-		if err := r.beginCatchUpThrough(ctx, p, TasksOfGet, at.Offset).Finish(ctx); err != nil {
+		c := r.BeginCatchUp(ctx, p, TasksOfGet)
+		c.goal.End = min(c.goal.End-1, at.Offset) + 1
+		if err := c.Finish(ctx); err != nil {
 			return err
 		}
 		if err := q.LockWithin(ctx); err != nil {
