@@ -6,7 +6,7 @@
 //	kit           assertions, waits, and the flags -long, -scale and -seed
 //	rig           the fixtures of the packages in stream/tests
 //	backendtest   runs a scenario of a queue wherever a queue can run
-//	storedflows   the workflows in the stored samples of a directory and of a queue on Kafka
+//	storedflows   the workflows in the stored samples of a directory, a remote copy and a queue on Kafka
 //	livedir       copies a directory that an engine has open
 //	slowlink      a network link with a bandwidth, a delay and outages
 //	realkafka     starts and kills Apache Kafka brokers, and bridges one into virtual time

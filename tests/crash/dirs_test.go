@@ -169,6 +169,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithAgain {
 			t.Run(version+"/"+oldAgain, func(t *testing.T) { openOldAgain(t, filepath.Join(home, oldAgain), 2*time.Minute, false) })
 		}
+		if numberOfArchive(t, version) >= firstWithPages {
+			t.Run(version+"/"+oldPages, func(t *testing.T) { openOldPages(t, filepath.Join(home, oldPages)) })
+		}
 		if numberOfArchive(t, version) >= firstWithRemote {
 			t.Run(version+"/"+oldRemote, func(t *testing.T) { openOldRemote(t, filepath.Join(home, oldRemote)) })
 		}
@@ -357,6 +360,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldBoundsDir(t, filepath.Join(home, oldBounds))
 	makeOldKeyBoundDir(t, filepath.Join(home, oldKeyBound))
 	makeOldCleaningDir(t, filepath.Join(home, oldCleaning))
+	makeOldPagesDirs(t, filepath.Join(home, oldPages))
 	text, err := json.Marshal(want)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(home, oldWant), text, 0o644)

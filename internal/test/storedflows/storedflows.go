@@ -1,6 +1,6 @@
 // Package storedflows leaves workflows in the states that a later version has to find again, and checks that it does. The samples of a
-// directory and of a queue on Kafka share it. Samples are never made again, so a change of Fill needs new names, and Check must keep
-// passing on the old ones.
+// directory, a remote copy and a queue on Kafka share it. Samples are never made again, so a change of Fill needs new names, and Check
+// must keep passing on the old ones.
 package storedflows
 
 import (
