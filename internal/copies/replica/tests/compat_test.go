@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/copies/replica"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/memstore"
+	"github.com/runnelmq/runnel/internal/test/storedflows"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -39,6 +41,10 @@ func TestOldStores(t *testing.T) {
 			h := kit.Must(replica.List(ctx, store))(t)
 			kit.Eq(t, "it has a base and a second term", len(h.Bases) == 2 && h.Term > 1, true)
 			kit.Eq(t, "records of the first term", restored(t, store, began.Add(time.Hour)), "plain committed")
+			hasPages := filepath.Base(name) >= "v3"
+			if hasPages {
+				wantPages(t, store)
+			}
 
 			m := newMachine(t, store)
 			m.options.Remote.Name = h.Service
@@ -50,10 +56,24 @@ func TestOldStores(t *testing.T) {
 				jobs = append(jobs, job.ID)
 			}
 			kit.Eq(t, "open jobs", jobs, []string{"later"})
+			if hasPages {
+				storedflows.CheckPages(t, m.Engine)
+			}
 			m.write("new").restartAfter(day).restartAfter(2 * day).close()
 			kit.Eq(t, "records", restored(t, store, newest), "plain committed second new")
 		})
 	}
+}
+
+// wantPages checks that a copy has risen to version 2, and that its restore has pages, and notes in deltas.
+func wantPages(t *testing.T, store *memstore.Store) {
+	kit.Eq(t, "versions of the increments", versionsOf(store, "increments/"), []byte{1, 2})
+	m := newMachine(t, nil)
+	kit.Check(t, m.restore(store, newest))
+	kit.Eq(t, "a restore has format 3", m.hasFormat3(dataDir), true)
+	m.options = stream.Options{ReadOnly: true}
+	defer m.open().close()
+	storedflows.WantForms(t, kit.Must(internals.Broker(m.Engine).Injection.Store().Contents())(t), true)
 }
 
 const sampleValueBytes = 600 << 10
@@ -79,9 +99,11 @@ func fillSample(t *testing.T, store *memstore.Store) {
 		stream.Record{Topic: "jobs", Headers: []stream.Header{stream.JobID("later"), stream.NotBefore(time.Now().Add(30 * day))}},
 	)
 	kit.Check(t, q.Accept(ctx, kit.Must(q.Receive(ctx, 1))(t)[0]))
+	storedflows.FillPages(t, m.Engine) // the second base has them
 
 	m.options.Remote.Interval = time.Second
 	m.restartAfter(day).write("second")
+	storedflows.FillYoungNotes(t, m.Engine)
 	begin("open")
 	standby := newService(t, store, stream.Remote{Name: "sample"}).start()
 	time.Sleep(time.Second)
