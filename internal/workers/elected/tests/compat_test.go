@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/notes"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/storedflows"
@@ -35,6 +37,7 @@ func writeSample(r *rig) {
 	storedflows.FillSagas(r.T, flows.Client)
 	r.ok(flows.Close())
 
+	addPages(r)
 	addHiddenQueue(r)
 	r.tuning.RewriteBytes = 1
 	in := r.open(sampleConfig)
@@ -134,6 +137,29 @@ func checkHiddenQueue(r *rig) {
 	kit.Eq(r, "records that the hidden queue may need", len(r.read("jobs")), 1)
 }
 
+// addPages adds what the sample v6 lacks: a queue of format 2 with pages, whose keeper was killed with notes in deltas.
+func addPages(r *rig) {
+	in := r.connect()
+	storedflows.FillPages(r.T, in.Client)
+	r.ok(in.Close())
+	in = r.connect()
+	storedflows.FillYoungNotes(r.T, in.Client)
+	in.kill()
+}
+
+func checkPages(r *rig) {
+	kit.Eq(r, "format 2", r.hasFormat2(storedflows.PagesQueue), true)
+	stores := make(chan meta.Contents, 1)
+	var first sync.Once
+	r.tuning.OnTerm = func(_ string, keeper *stream.Engine) { // the keeper's first commit is a checkpoint, which stores the notes
+		first.Do(func() { stores <- r.contentsOf(keeper) })
+	}
+	in := r.connect()
+	r.tuning.OnTerm = nil
+	storedflows.CheckPages(r.T, in.Client)
+	storedflows.WantForms(r.T, <-stores, true)
+}
+
 func TestStoredQueues(t *testing.T) {
 	if *newSample != "" {
 		withRig(t, writeSample)
@@ -173,6 +199,9 @@ func TestStoredQueues(t *testing.T) {
 			}
 			if filepath.Base(sample) >= "v6" {
 				checkHiddenQueue(r)
+			}
+			if filepath.Base(sample) >= "v7" {
+				checkPages(r)
 			}
 		})
 	}

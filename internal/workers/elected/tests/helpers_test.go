@@ -160,11 +160,14 @@ func (r *rig) connect() *instance {
 		context.AfterFunc(alive, func() { _ = nc.Close() })
 		return watchedConn{nc, in, alive}, nil
 	}
-	tuning := r.tuning
+	tuning, onTerm := r.tuning, r.tuning.OnTerm
 	tuning.OnTerm = func(queue string, e *stream.Engine) {
 		r.engine.Store(e)
 		r.keeper.Store(in)
 		r.keepers.Store(queue, in)
+		if onTerm != nil {
+			onTerm(queue, e)
+		}
 	}
 	if tuning.FS == nil {
 		tuning.FS = vfs.NewMemory()

@@ -17,8 +17,18 @@ func (r *rig) keeperRaisesFormat() bool {
 	return internals.Broker(r.engine.Load()).Injection.Store().RaiseFormat()
 }
 
-func (r *rig) hasFormat2() bool {
-	return slices.ContainsFunc(r.read(stateTopic), func(record stream.Record) bool { return record.Key[len("runnel.state")] == 2 })
+func (r *rig) hasFormat2(queue string) bool {
+	state := r.read("_runnel." + queue + ".state")
+	return slices.ContainsFunc(state, func(record stream.Record) bool { return record.Key[len("runnel.state")] == 2 })
+}
+
+// contentsOf returns the keys in the cache of a keeper. Any goroutine may call it.
+func (r *rig) contentsOf(keeper *stream.Engine) meta.Contents {
+	contents, err := internals.Broker(keeper).Injection.Store().Contents()
+	if err != nil {
+		r.Error(err)
+	}
+	return contents
 }
 
 // Only a keeper that runs jobs raises the format. After that, one that runs none writes the new forms too. (F18)
@@ -29,13 +39,13 @@ func TestOnlyAWorkerRaisesTheFormat(t *testing.T) {
 		kit.Eq(r, "an enqueuer raises it", r.keeperRaisesFormat(), false)
 		r.produce(job("a"))
 		in.wantJobs("a ready")
-		kit.Eq(r, "format 2 with an enqueuer", r.hasFormat2(), false)
+		kit.Eq(r, "format 2 with an enqueuer", r.hasFormat2("q"), false)
 
 		becomeWorker(in.queue)
 		time.Sleep(settleTime)
 		kit.Eq(r, "a worker raises it", r.keeperRaisesFormat(), true)
 		in.accept("a#1")
-		kit.Eq(r, "format 2 with a worker", r.hasFormat2(), true)
+		kit.Eq(r, "format 2 with a worker", r.hasFormat2("q"), true)
 		r.ok(in.Close())
 
 		r.ok(r.connect().tryOpen(plain))
@@ -59,7 +69,7 @@ func TestImportKeepsTheFormat(t *testing.T) {
 				b.SetQueue("q", meta.Queue{Topics: []string{"jobs"}, MaxAttempts: 1, Lease: time.Minute})
 				return b.Commit(false)
 			}))
-			kit.Eq(r, "format 2", r.hasFormat2(), isRaised)
+			kit.Eq(r, "format 2", r.hasFormat2("q"), isRaised)
 		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/mail"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/test/storedflows"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 )
@@ -153,6 +155,74 @@ func TestCallsBeforeTheHistoryIsRead(t *testing.T) {
 		arrive()
 		kit.Eq(r, "calls that have returned", len(returned), len(calls))
 	})
+}
+
+// A keeper that lacks the history finishes jobs whose offsets lie between its pages, and writes pages of its own. No job gets lost.
+func TestPagesBeforeTheHistoryIsRead(t *testing.T) {
+	const jobs, gapEvery = 120, 8
+	withRig(t, func(r *rig) {
+		r.tuning.RewriteBytes = 32 << 10
+		keeper, other := r.open(withHistory), r.open(withHistory)
+		var ids, early, late []string
+		for offset := range jobs {
+			id := fmt.Sprint("job", offset)
+			r.produce(job(id, nextYear()))
+			ids = append(ids, id)
+			if offset < jobs/2 && offset%gapEvery != gapEvery/2 {
+				early = append(early, id)
+			} else {
+				late = append(late, id)
+			}
+		}
+		historyPages := func() int {
+			return storedflows.CountPages(r.contentsOf(r.engine.Load()), "q")[storedflows.IndexOfHistory]
+		}
+		keeper.finishInOneCheckpoint(early)
+		kit.Eq(r, "the first keeper has pages", historyPages() > 0, true)
+		for range 4 { // until an extract
+			r.produce(stream.Record{Topic: "jobs", Value: make([]byte, 32<<10), Headers: []stream.Header{nextYear()}})
+			time.Sleep(time.Second)
+		}
+
+		arrive := other.holdBackHistory()
+		r.ok(keeper.Close())
+		time.Sleep(settleTime)
+		kit.Eq(r, "pages of the history at the takeover", historyPages(), 0)
+		kit.Rand(r).Shuffle(len(late), func(i, j int) { late[i], late[j] = late[j], late[i] })
+		other.finishInOneCheckpoint(late)
+		kit.Eq(r, "the second keeper has pages", historyPages() > 0, true)
+		kit.Eq(r, "histories read", r.log.Count("the history of the queue has been read"), 0)
+
+		wantHistory := func(in *instance) {
+			kit.Eq(r, "finished jobs", slices.Sorted(slices.Values(in.finished())), slices.Sorted(slices.Values(ids)))
+			for _, id := range ids {
+				storedflows.WantFinished(r.T, in.jobs, id)
+			}
+		}
+		arrive()
+		wantHistory(other)
+		r.ok(other.Close())
+		wantHistory(r.open(withHistory))
+	})
+}
+
+// finishInOneCheckpoint runs scheduled jobs in the given order. Each gets its own entry in the history.
+func (in *instance) finishInOneCheckpoint(ids []string) {
+	r := in.rig
+	for range 2 { // without a young job, each commit would be a checkpoint. A new keeper's first commit is one anyway
+		r.produce(stream.Record{Topic: "jobs", Headers: []stream.Header{nextYear()}})
+		kit.Advance(2 * time.Second)
+	}
+	for i, id := range ids {
+		kit.Must(in.jobs.RunNow(r.ctx, stream.JobFilter{ID: id}))(r)
+		d := in.receive(id + "#1")[0]
+		if i == len(ids)-1 { // the notes of a finished job make an idle queue write a checkpoint
+			r.ok(d.Save(r.ctx, "step", nil))
+		}
+		r.ok(d.Finish(r.ctx, []byte(id)))
+		time.Sleep(time.Millisecond)
+	}
+	kit.Advance(2 * time.Second)
 }
 
 // pausingProducer calls afterwards between the storing of a record and its receipt.
