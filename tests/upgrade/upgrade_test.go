@@ -25,6 +25,8 @@ const (
 	isKeeper = "this instance runs the queue"
 	isTooNew = "upgrade the server, or on Kafka call Run in an upgraded instance first"
 	isTooOld = "of Runnel's protocol, and the caller version 1; upgrade the caller"
+
+	isLaterFormat = "has the format 2 of a later Runnel, and this program reads 1"
 )
 
 // site is one queue, on a server or on Kafka.
@@ -78,7 +80,8 @@ func onServer(s *site) {
 	server.awaitLog(isTooOld)
 }
 
-// onKafka deploys while a released instance leads the group, and then rolls back twice.
+// onKafka deploys while a released instance leads the group, and then tries to roll back. The new worker's steps have raised the
+// queue's format, so the release is refused, both while it runs and after a restart. The checkout then carries on.
 func onKafka(s *site) {
 	kafka := kit.Must(realkafka.Start(s.Context(), realkafka.Options{Version: *kafkaVersion}))(s)
 	s.Cleanup(func() { kit.Check(s, kafka.Close()) })
@@ -90,18 +93,25 @@ func onKafka(s *site) {
 		worker.awaitLog(isKeeper)
 	})
 
-	waiting := old.begin("result", "held")
-	enqueuer := s.instance(s.checkout, "enqueuer", "open")
+	terms := old.log.Count(isKeeper)
 	kit.Check(s, worker.stop())
-	s.wantWork(old, "after the rollback")
-	kit.Check(s, waiting())
-	enqueuer.wantLogged(isKeeper, 0)
+	old.awaitLog(isLaterFormat)
+	s.Logf("the %s has stopped: %v", old.name, old.stop()) // its Close needs a keeper, so it may fail
+	old.wantLogged(isKeeper, terms)
 
-	kit.Check(s, old.stop())
-	enqueuer.do("enqueue", "without workers")
-	restarted := s.instance(s.released, "worker beside an enqueuer", "open", "run")
-	restarted.do("result", "without workers")
-	restarted.do("check that no job is left", "")
+	restarted := s.instance(s.released, "restarted worker")
+	err := restarted.begin("open", "")()
+	if got := fmt.Sprint(err); !strings.HasPrefix(got, "[not supported]") || !strings.Contains(got, isLaterFormat) {
+		s.Errorf("Open in the %s gives %v, want ErrUnsupported with %q", restarted.name, err, isLaterFormat)
+	}
+	kit.Check(s, restarted.stop())
+
+	s.instance(s.checkout, "enqueuer", "open").do("enqueue", "without workers")
+	successor := s.instance(s.checkout, "worker after the rollback", "open", "run")
+	successor.do("result", "without workers")
+	successor.do("result", "held")
+	s.wantWork(successor, "after the rollback")
+	successor.do("check that no job is left", "")
 }
 
 // deploy starts a worker of the checkout beside released ones, of which one is inside a job. upgrade has to make the new worker
