@@ -181,6 +181,7 @@ func (c *classifier) add(rec *records.Record) error {
 	p := c.p
 	q := p.queue
 	q.ledger.Spend(ledger.RecordCost)
+	q.hasWorked = q.hasWorked || rec.Offset >= p.endAtAttach
 	hasSameKey := !q.ledger.NeedsKeys() || ((rec.Key == nil) == (c.lastKey == nil) && bytes.Equal(rec.Key, c.lastKey))
 	hasNotes, err := q.notes.HasKeptNotes(p.Partition, rec.Offset)
 	if err != nil {

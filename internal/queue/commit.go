@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -26,6 +27,7 @@ func (q *Queue) write() error {
 	b := q.ledger.Store.NewBatch()
 	staged, err := q.stage(b)
 	q.totals.Counts.Syncs++
+	raisesFormat := q.hasWorked && slices.ContainsFunc(staged.topics, func(t *ledger.Topic) bool { return t.Jobs.WantsRaisedFormat() })
 
 	q.ledger.Unlock()
 	if err == nil {
@@ -33,6 +35,9 @@ func (q *Queue) write() error {
 	}
 	if err == nil {
 		err = b.Commit(true)
+	}
+	if err == nil && raisesFormat {
+		q.ledger.Store.RaiseFormat()
 	}
 	q.ledger.Mu.Lock()
 	if err != nil {
@@ -89,7 +94,11 @@ func (q *Queue) stage(b *meta.Batch) (_ *stagedChanges, err error) {
 		if t.Jobs.IsFull() {
 			q.ledger.OutdateSpace()
 		}
-		dropLostNotes(t)
+		for _, table := range t.Jobs.ReplayedWithNotes() { // the checkpoint is about to store those
+			if p := own(t.Partitions[table.Partition()]); !p.IsAttached {
+				p.dropLostNotes()
+			}
+		}
 		tables, stageErr := b.StageJobs(t.Jobs)
 		err = cmp.Or(err, stageErr)
 		for _, table := range tables {
@@ -98,18 +107,6 @@ func (q *Queue) stage(b *meta.Batch) (_ *stagedChanges, err error) {
 	}
 	q.ledger.AreSettingsUnsaved = false
 	return staged, err
-}
-
-// dropLostNotes keeps a checkpoint from storing the notes of records that a log has lost. Until a partition is attached, only the store
-// knows of such a loss. Only the first checkpoint after loading can find young notes there.
-func dropLostNotes(t *ledger.Topic) {
-	for _, table := range t.Jobs.ReplayedWithNotes() {
-		if p := own(t.Partitions[table.Partition()]); !p.IsAttached {
-			if next, err := p.storedNext(); err == nil {
-				table.DropYoungNotesFrom(next)
-			}
-		}
-	}
 }
 
 func (p *partition) stageFloor(b *meta.Batch, staged *stagedChanges) {

@@ -19,7 +19,12 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 	if t.Jobs != nil {
 		return nil
 	}
-	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.ledger.Limits.Table.SharedBy(len(q.ledger.Settings.Topics)))
+	limits := q.ledger.Limits.Table
+	// Each topic has its own young state. And a small disk needs the room of its reserve for more than one checkpoint.
+	if len(q.ledger.Settings.Topics) > 2 || q.ledger.Store.IsOnSmallDisk() {
+		limits = limits.Halved()
+	}
+	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, limits)
 	err := t.Jobs.Replay(func(n int32) (*jobtable.Table, error) {
 		if int(n) >= len(t.Partitions) {
 			// The queue has no such partition. Without a table, Replay skips its changes.
@@ -143,6 +148,7 @@ func (p *partition) attach() error {
 	if err := p.ReadBounds(); err != nil { // first, since opening a log may set the floor back
 		return err
 	}
+	p.endAtAttach = p.Bounds.End
 	wasLoaded := p.Table != nil
 	if err := p.load(); err != nil {
 		return err
@@ -152,6 +158,8 @@ func (p *partition) attach() error {
 		return err
 	}
 	if isLost {
+		p.dropLostNotes()
+		p.Table.DropYoungNotesFrom(p.Bounds.End)
 		// The queue reads the records again from where the repair has said, but within the part of the log that can be read.
 		p.restartAfterRepair(max(min(lostFrom, p.Bounds.Stable), p.Bounds.Start))
 		return nil
@@ -203,6 +211,13 @@ func (p *partition) storedNext() (next int64, _ error) {
 		next = max(next, run.To)
 	}
 	return next, err
+}
+
+// dropLostNotes forgets the young notes of the records that the log has lost, so that new records at those offsets do not inherit them.
+// Until the partition is attached, only the store knows of such a loss.
+func (p *partition) dropLostNotes() {
+	next, _ := p.storedNext() // in doubt, a step runs again
+	p.Table.DropYoungNotesFrom(next)
 }
 
 // cleanerPoint returns the offset below which compaction has seen all keys. It ignores an error, since the offset only refines the count

@@ -1,12 +1,15 @@
 package queue
 
 import (
+	"bytes"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/stats"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -94,6 +97,7 @@ func TestNotesInDeltasEndWithTheirRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withLimits(t, ledger.DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
+				f.store.RaiseFormat()
 				f.take("0/1")
 				f.second.add(record{}, record{})
 				for _, l := range f.take("jobs1:0/1", "jobs1:1/1") {
@@ -117,4 +121,44 @@ func TestNotesInDeltasEndWithTheirRecords(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A repair keeps the steps of a table that it drops, but not those of the records that the log has lost in the same incident.
+func TestRepairKeepsNoStepOfALostRecord(t *testing.T) {
+	withLimits(t, ledger.DefaultLimits, meta.Queue{}, 2, func(f *fixture) {
+		f.store.RaiseFormat()
+		for _, l := range f.take("0/1", "1/1") {
+			kit.Check(f, kit.Must(l.Save(note("step", "done")))(f).Wait(f.Context()))
+		}
+		image := f.disk.Crash()
+		f.close()
+		f.disk = image
+		f.start(false)
+
+		// This change sets the mark of a repair, with the offset 0, for the queue "q" in partition 0 of the first topic.
+		topic := meta.TopicID{1}
+		key := slices.Concat([]byte{0x0b}, topic[:], []byte("\x00\x00\x00\x00\x01qx"))
+		kit.Check(f, f.store.Replay(bytes.NewReader(slices.Concat([]byte{1, byte(len(key))}, key, []byte{8, 8: 0}))))
+		kit.Must(f.store.ClampQueues(meta.PartitionID{Topic: topic}, 1))(f)
+		f.join()
+		leases := f.take("0/1", "1/1")
+		kit.Eq(f, "steps", []string{f.note(leases[0], "step"), f.note(leases[1], "step")}, []string{"done", ""})
+	})
+}
+
+// Recovery gives the job that was in work its first note. A release that fails right after that can still be rolled back.
+func TestRecoveryDoesNotRaiseTheFormat(t *testing.T) {
+	withLimits(t, ledger.DefaultLimits, meta.Queue{}, 1, func(f *fixture) {
+		f.take("0/1")
+		f.crash()
+		kit.Eq(f, "jobs that wait", len(f.find(query.Filter{})), 1)
+		kit.Check(f, f.queue.Flush(f.Context()))
+		kit.Eq(f, "the format has risen after recovery", f.store.HasRaisedFormat(), false)
+
+		f.log.add(record{})
+		for _, l := range f.take("0/2", "1/1") {
+			kit.Check(f, kit.Must(l.Save(note("step", "done")))(f).Wait(f.Context()))
+		}
+		kit.Eq(f, "the format has risen after a step", f.store.HasRaisedFormat(), true)
+	})
 }

@@ -169,6 +169,7 @@ func (p *partition) firstWaiting(of *kinds.Set) (_ jobtable.Job, ok bool, err er
 
 // start leases a job to the request.
 func (p *partition) start(r *member.Request, c *candidate, alone bool) {
+	p.queue.hasWorked = true
 	p.waitedLast = c.span.Is(jobtable.Waited)
 	p.freshInARow++
 	if c.span.State != jobtable.Fresh {

@@ -25,6 +25,7 @@ type partition struct {
 	isRestarting  bool  // see loadForRestart
 	predatesQueue bool  // it existed when this process added its topic to the queue
 	hasStoredRuns bool  // the next commit deletes them
+	endAtAttach   int64 // of the log; see Queue.hasWorked
 	cleanedBefore int64 // see meta.QueueFloor
 
 	// Classifying and maintenance.

@@ -65,6 +65,10 @@ type Queue struct {
 	mainKey   mainKey
 	workload  overload.Workload
 
+	// hasWorked says that this process has started a job, or has read a new record. Only then may the queue raise the store's format,
+	// so that a release which fails at its start can be rolled back.
+	hasWorked bool
+
 	hasAllTables bool // see loadAllTables
 	isWatching   bool // the logs wake the partitions; see updateWatch
 	wallWatch    clock.WallWatch

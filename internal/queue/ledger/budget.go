@@ -15,7 +15,7 @@ type Limits struct {
 	Credit int64
 }
 
-// DefaultLimits keep a lock for some milliseconds, however many jobs come at once.
+// DefaultLimits keep a lock for some milliseconds, or for one checkpoint, however many jobs come at once.
 var DefaultLimits = Limits{
 	Table: jobtable.DefaultLimits, Budget: 1024 * JobCost, Chunk: 256, CacheBytes: 32 << 20, Credit: 2048,
 }

@@ -11,13 +11,13 @@ func (t *Topic) stageCheckpoint(b Batch) (err error) {
 	tables := t.youngTables
 	t.checkpoint()
 	for _, table := range tables {
-		err = cmp.Or(err, table.draft.stage(b, t.limits))
+		err = cmp.Or(err, table.draft.stage(b, t))
 		table.stored = table.summarize()
 	}
 	for n := range t.deltas {
 		b.Delete(t.ids.draft.storedKey(deltaKey(n)))
 	}
-	return cmp.Or(err, t.ids.draft.stage(b, t.limits))
+	return cmp.Or(err, t.ids.draft.stage(b, t))
 }
 
 // checkpoint moves all that is young to the drafts and the buffers.
@@ -56,25 +56,7 @@ func (t *Table) checkpoint() {
 	t.keyQueues.checkpoint(&t.draft)
 	t.draft.sort()
 	t.storeAllYoungNotes()
-	t.young = emptied(t.young)
-}
-
-// emptied returns an empty map in place of m. It keeps the memory of a large one, which a busy topic would only grow again.
-func emptied[K comparable, V any](m map[K]V) map[K]V {
-	const large = 1024
-	if len(m) < large {
-		return nil
-	}
-	clear(m)
-	return m
-}
-
-// nilIfEmpty frees the memory that emptied has kept.
-func nilIfEmpty[K comparable, V any](m map[K]V) map[K]V {
-	if len(m) == 0 {
-		return nil
-	}
-	return m
+	t.young = nil
 }
 
 // deletions returns the changes for the stored entries that are gone, in order.

@@ -232,27 +232,30 @@ func (r *reader) put(o *op) {
 // already. To skip the changes of a table, tableOf returns nil. After an error the topic and its tables must not be used.
 func (t *Topic) Replay(tableOf func(partition int32) (*Table, error)) (err error) {
 	var deltas [][]byte
+	gapless := 0 // the deltas before the first that is missing
 	scanErr := t.ids.draft.scan(deltaKey(0), deltaKey(math.MaxInt64), func(key, value []byte) (more bool) {
 		var number int64
 		number, err = decodeDeltaKey(key)
 		t.deltas = number + 1
 		deltas = append(deltas, bytes.Clone(value))
+		if t.deltas == int64(len(deltas)) {
+			gapless++
+		}
 		return err == nil
 	})
 	if err := cmp.Or(scanErr, err); err != nil {
 		return err
 	}
 
-	for _, value := range deltas {
+	for n, value := range deltas {
 		err := decodeDelta(value, func(o *op) error {
 			table, err := tableOf(o.partition)
-			isComplete := t.deltas == int64(len(deltas))
 			switch {
 			case table == nil:
 				return err
-			case table.stored.hasDeltas && !isComplete:
+			case table.stored.hasDeltas && gapless < len(deltas):
 				return errMismatch
-			case table.stored.hasDeltas, table.isLost && isComplete && o.changesNotes():
+			case table.stored.hasDeltas, table.isLost && n < gapless && o.changesNotes():
 				return table.replay(o)
 			}
 			return nil
@@ -263,10 +266,11 @@ func (t *Topic) Replay(tableOf func(partition int32) (*Table, error)) (err error
 	}
 	for _, table := range t.tables {
 		if table.isLost {
-			if err := table.rescueYoungNotes(); err != nil {
+			if err := table.dropOutdatedNotes(); err != nil {
 				return err
 			}
-		} else if len(table.youngNotes.byOffset) > 0 {
+		}
+		if len(table.youngNotes.byOffset) > 0 {
 			t.replayedWithNotes = append(t.replayedWithNotes, table)
 		}
 	}

@@ -11,8 +11,8 @@ type Store interface {
 	Get(key []byte, fn func(value []byte) error) (found bool, err error)
 	// Scan calls fn for the keys in [from, to) in order, until it returns false. Key and value are valid during the call.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool)) error
-	// RaiseFormat makes earlier releases refuse the store, and reports whether pages and young notes may now be written.
-	RaiseFormat() bool
+	// HasRaisedFormat reports whether earlier releases refuse the store, so that pages and young notes may be written.
+	HasRaisedFormat() bool
 }
 
 // Batch collects changes to a Store that take effect together, in their order. Its methods do not keep their arguments.
@@ -163,7 +163,7 @@ func (d *draft) sort() {
 }
 
 // stage adds all changes to b. Call saved once b is committed. After an error, b must not be committed.
-func (d *draft) stage(b Batch, limits Limits) error {
+func (d *draft) stage(b Batch, t *Topic) error {
 	switch {
 	case d.notesCleared:
 		b.DeletePrefix(d.prefix)
@@ -180,7 +180,7 @@ func (d *draft) stage(b Batch, limits Limits) error {
 	}
 	for i, x := range d.indexes {
 		if x != nil && len(x.changes) > 0 {
-			if err := d.stageIndex(b, Index(i), limits); err != nil {
+			if err := d.stageIndex(b, Index(i), t); err != nil {
 				return err
 			}
 		}

@@ -138,19 +138,20 @@ func (d *draft) scanEntries(i Index, from, to Entry, visit func(storedEntry) (mo
 }
 
 // stageIndex adds the changes of an index to b, with the pages that they change.
-func (d *draft) stageIndex(b Batch, i Index, limits Limits) (err error) {
+func (d *draft) stageIndex(b Batch, i Index, t *Topic) error {
 	x := d.indexes[i]
 	changes := x.changes
-	w := pageWriter{batch: b, index: i, prefix: d.prefix, maxBytes: limits.PageBytes}
-	mayShare := i.isPaged() && len(changes) >= limits.PagedChanges && limits.PageBytes > 0 && d.store.RaiseFormat()
+	w := pageWriter{batch: b, index: i, prefix: d.prefix, maxBytes: t.limits.PageBytes}
+	mayShare := i.isPaged() && len(changes) >= t.limits.PagedChanges && t.askForFormat()
 
 	// A new page must not enclose a stored row, so the rows are read for it too.
 	if !d.cleared && (mayShare || x.mayBeInPage(changes[0].Entry)) {
 		endKey := d.storedKey(i.cellEnd(changes[len(changes)-1].Entry).afterPage(i))
 		var row []storedEntry
-		seekErr := b.Seek(d.storedKey(changes[0].key(i)), endKey, func(key, value []byte) (next []byte) {
-			if row, err = appendRow(row[:0], key[len(d.prefix):], value); err != nil {
-				return nil
+		err := b.Seek(d.storedKey(changes[0].key(i)), endKey, func(key, value []byte) (next []byte) {
+			var damage error
+			if row, damage = appendRow(row[:0], key[len(d.prefix):], value); damage != nil {
+				return append(slices.Clone(key), 0) // as for a lost key, only the reads of this table fail
 			}
 			from, to := countBefore(changes, row[0].Entry), countBefore(changes, row[len(row)-1].Next())
 			w.addNew(changes[:from], mayShare)
@@ -162,7 +163,7 @@ func (d *draft) stageIndex(b Batch, i Index, limits Limits) (err error) {
 			}
 			return w.keyOf(changes[0].Entry)
 		})
-		if err := cmp.Or(seekErr, err); err != nil {
+		if err != nil {
 			return err
 		}
 	}

@@ -17,7 +17,7 @@ type fakeStore struct {
 	floors map[int32]storedFloor
 
 	reads       int  // calls of Get and Scan, and keys that Scan has visited
-	keepsFormat bool // RaiseFormat fails
+	keepsFormat bool // it allows no pages and no young notes
 	failAt      int  // the value of reads at which one fails; 0: none does
 }
 
@@ -34,7 +34,7 @@ func prefixOf(partition int32) []byte { return fmt.Appendf(nil, "%d/", partition
 
 func (s *fakeStore) hasFailed() bool { return s.failAt > 0 && s.reads >= s.failAt }
 
-func (s *fakeStore) RaiseFormat() bool { return !s.keepsFormat }
+func (s *fakeStore) HasRaisedFormat() bool { return !s.keepsFormat }
 
 func (s *fakeStore) Get(key []byte, fn func(value []byte) error) (found bool, err error) {
 	s.reads++

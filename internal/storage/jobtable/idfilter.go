@@ -144,7 +144,6 @@ func (t *Topic) DropCaches() {
 	} else {
 		*f = idFilter{}
 	}
-	t.ids.owners = nilIfEmpty(t.ids.owners)
 	t.jobCache = jobCache{}
 	t.delta.bytes = append([]byte(nil), t.delta.bytes...)
 }

@@ -117,7 +117,7 @@ func (ids *ids) checkpoint() {
 		}
 	}
 	ids.draft.sort()
-	ids.owners = emptied(ids.owners)
+	ids.owners = nil
 	ids.dead = nil
 }
 

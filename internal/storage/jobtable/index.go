@@ -200,8 +200,8 @@ func (x *index) makeStored(headLength int) {
 		}
 		x.young.clear()
 	}
-	x.values = emptied(x.values)
-	x.deleted = emptied(x.deleted)
+	x.values = nil
+	x.deleted = nil
 }
 
 // dropCache frees the index's caches. It keeps the changes since the last checkpoint, and the first entry of the head.
@@ -211,8 +211,6 @@ func (x *index) dropCache() {
 	}
 	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
 	x.prefetchedIDs = nil
-	x.values = nilIfEmpty(x.values)
-	x.deleted = nilIfEmpty(x.deleted)
 	if x.young.len() == 0 {
 		x.young = entrySet{}
 	}

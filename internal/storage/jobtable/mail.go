@@ -25,10 +25,11 @@ type Mailbox struct {
 func (t *Topic) HasMail() (bool, error) { return t.hasListed(mailboxList) }
 
 // Mailbox returns the mailbox of an id.
-func (t *Topic) Mailbox(id string) (m Mailbox, found bool, err error) {
+func (t *Topic) Mailbox(id string) (_ Mailbox, found bool, err error) {
 	if hasAny, err := t.HasMail(); !hasAny {
 		return Mailbox{}, false, err
 	}
+	var m Mailbox
 	found, err = t.buffered.get(string(kindMailbox)+id, func(value []byte) (err error) {
 		m, err = decodeMailbox(value)
 		return err

@@ -183,9 +183,9 @@ func (t *Table) firstWithYoungNotes(from int64) int64 {
 	return first
 }
 
-// rescueYoungNotes stores the notes that the deltas had for a table that a repair has dropped. The deltas may have lost their end,
-// so it leaves out a job that has notes in the store, since those are newer.
-func (t *Table) rescueYoungNotes() error {
+// dropOutdatedNotes forgets the young notes of the jobs that have notes in the store too. That happens if damage has taken the last
+// deltas, and the stored notes are then the newer ones.
+func (t *Table) dropOutdatedNotes() error {
 	for offset := range t.youngNotes.byOffset {
 		first, err := t.firstOffset(kindNote, offset)
 		if err != nil {
@@ -195,6 +195,5 @@ func (t *Table) rescueYoungNotes() error {
 			t.takeYoungNotes(offset)
 		}
 	}
-	t.storeAllYoungNotes()
 	return nil
 }

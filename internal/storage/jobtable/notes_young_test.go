@@ -95,7 +95,12 @@ func TestLostTableKeepsItsYoungNotes(t *testing.T) {
 	beginWorkflow(t, table, 0)
 	beginWorkflow(t, table, 2)
 	store.commit(topic)
-	// The damage has taken the delta of a later commit, which has stored the notes of one job.
+	table.SetNote(2, Note{HandlerNote, "a", []byte("later")})
+	store.commit(topic)
+	table.SetNote(0, Note{HandlerNote, "a", []byte("after the gap")})
+	store.commit(topic)
+	// The damage has taken the second delta. Suppose that its commit has also stored the notes of one job.
+	delete(store.keys, string(prefixOf(AllPartitions))+deltaKey(1))
 	store.keys[string(prefixOf(0))+noteKey(2, HandlerNote, "a")] = "later"
 	store.sorted = nil
 

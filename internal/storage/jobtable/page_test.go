@@ -123,6 +123,7 @@ func TestStoreThatKeepsItsFormatGetsNoNewForm(t *testing.T) {
 	kit.Eq(t, "the note has a key", store.keys[string(prefixOf(0))+noteKey(0, HandlerNote, "a")], "v")
 	store.checkpoint(topic)
 	kit.Eq(t, "rows of jobs", len(store.rowsOf(ByOffset)), jobs)
+	kit.Eq(t, "it wants another format", topic.WantsRaisedFormat(), true)
 }
 
 // A keeper on Kafka adds to the history before it has read the older history. Its rows must not lie inside an older page.
@@ -157,10 +158,11 @@ func TestHistoryThatArrivesLateOverlapsNoPage(t *testing.T) {
 	}
 }
 
-// Whatever a page holds, reading and changing its table returns errors at most.
+// Whatever a page holds, reads of its table return errors at most, and commits succeed.
 func FuzzPage(f *testing.F) {
 	for _, value := range storeWithPages(f).rowsOf(ByOffset) {
 		f.Add([]byte(value))
+		f.Add([]byte(value[1:]))
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		store := storeWithPages(t)
@@ -171,6 +173,6 @@ func FuzzPage(f *testing.F) {
 		_, _ = table.Check()
 		_ = table.Put(Job{Offset: 3, State: Held, Key: 1, Since: 3}, Job{Offset: 3})
 		topic.RequestCheckpoint()
-		stage(topic)
+		kit.Check(t, stage(topic).err)
 	})
 }

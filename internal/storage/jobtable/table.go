@@ -170,7 +170,7 @@ func (t *Table) change(old, job Job) Job {
 	if keepsSlotTaken {
 		t.addEntry(FreedSlots, Entry{old.Key, t.Sequence()}, nil)
 	}
-	if isFirstNote(&old, &job) && t.topic.store.RaiseFormat() {
+	if isFirstNote(&old, &job) && t.topic.askForFormat() {
 		t.youngNotesOf(job.Offset)
 	}
 	return job
@@ -266,7 +266,8 @@ func (t *Table) addEntry(i Index, e Entry, value []byte) {
 	t.topic.delta.addEntry(t.partition, i, e, value)
 	t.touchYoung()
 	t.add(i, e)
-	if x := t.indexes[i]; value != nil {
+	if value != nil {
+		x := t.indexes[i]
 		if x.values == nil {
 			x.values = map[Entry][]byte{}
 		}

@@ -11,16 +11,16 @@ type Limits struct {
 	PagedChanges int // the number of changes of an index from which a checkpoint forms new pages
 }
 
-// DefaultLimits keep the young state at about 10 MiB, and a checkpoint at some milliseconds.
+// DefaultLimits keep the young state at about 5 MiB, and a checkpoint at about 20 ms.
 var DefaultLimits = Limits{
-	HeadLength: 128, YoungKeys: 65536, DeltaBytes: 2 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
+	HeadLength: 128, YoungKeys: 32768, DeltaBytes: 1 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
 }
 
-// SharedBy returns the limits for one of a queue's topics, so that a few busy topics take no more memory than one. They shrink to a
-// quarter at most, since frequent checkpoints cost more than that memory.
-func (l Limits) SharedBy(topics int) Limits {
-	n := min(max(topics, 1), 4)
-	l.YoungKeys, l.DeltaBytes, l.CacheBytes = l.YoungKeys/n, l.DeltaBytes/n, l.CacheBytes/n
+// Halved returns limits for half the memory, with checkpoints of half the size.
+func (l Limits) Halved() Limits {
+	l.YoungKeys /= 2
+	l.DeltaBytes /= 2
+	l.CacheBytes /= 2
 	return l
 }
 
@@ -54,6 +54,8 @@ type Topic struct {
 	deltaBytes     int
 	hasOldNotes    bool
 	mustCheckpoint bool
+
+	wantsRaisedFormat bool
 
 	staged           []*Table // the tables in the running commit
 	stagedCheckpoint bool
@@ -141,7 +143,20 @@ func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t
 
 // IsFull reports whether the topic holds so many changes in memory that the caller should commit at once.
 func (t *Topic) IsFull() bool {
-	return t.needsCheckpoint() || t.bufferedBytes >= t.limits.DeltaBytes
+	return t.needsCheckpoint() || t.bufferedBytes >= bufferFactor*t.limits.DeltaBytes
+}
+
+// bufferFactor is the size at which the buffers are full, in units of Limits.DeltaBytes.
+const bufferFactor = 2
+
+// WantsRaisedFormat reports whether the topic has had to do without a page or a young note, because of the store's format. The topic does
+// not raise the format itself, since that takes syncs, and its caller holds a lock.
+func (t *Topic) WantsRaisedFormat() bool { return t.wantsRaisedFormat }
+
+// askForFormat reports whether the store's format allows pages and young notes.
+func (t *Topic) askForFormat() bool {
+	t.wantsRaisedFormat = !t.store.HasRaisedFormat()
+	return !t.wantsRaisedFormat
 }
 
 // HasOldNotes reports whether the deltas have notes that are no longer young, such as those of a finished job. Their values stay in
@@ -234,7 +249,6 @@ func (t *Table) DropCaches() {
 	if t.buffered.changes.isEmpty() {
 		t.buffered.changes = changeSet{}
 	}
-	t.young = nilIfEmpty(t.young)
 	t.keyQueues.dropUnused()
 	for i, x := range t.indexes {
 		switch {

@@ -117,7 +117,7 @@ func (j jobStore) Get(key []byte, fn func(value []byte) error) (found bool, err 
 	return j.s.get(key, fn)
 }
 
-func (j jobStore) RaiseFormat() bool { return j.s.RaiseFormat() }
+func (j jobStore) HasRaisedFormat() bool { return j.s.HasRaisedFormat() }
 
 // Scan implements jobtable.Store. Keys that may be lost cause an error only if they lie in the range that it has visited.
 func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {

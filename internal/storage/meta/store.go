@@ -273,6 +273,9 @@ func (s *Store) memTableSize() uint64 {
 	return min(max(uint64(total)/256, 1<<20), maxMemTable)
 }
 
+// IsOnSmallDisk reports whether the store has to do with smaller memtables than usual.
+func (s *Store) IsOnSmallDisk() bool { return s.memTableSize() < maxMemTable }
+
 func (s *Store) requestRecovery() {
 	if s.o.NeedsRecovery != nil {
 		s.o.NeedsRecovery()

@@ -159,8 +159,7 @@ func (s snapshotStore) Get(key []byte, fn func(value []byte) error) (found bool,
 	return found && err == nil, err
 }
 
-// RaiseFormat returns false, since nothing is written to a snapshot.
-func (snapshotStore) RaiseFormat() bool { return false }
+func (s snapshotStore) HasRaisedFormat() bool { return s.store.HasRaisedFormat() }
 
 func (s snapshotStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
 	it, err := s.snapshot.Iterate(from, to)
