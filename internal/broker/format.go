@@ -26,12 +26,8 @@ func (b *Broker) formatRaiser(dir datadir.Dir) func() bool {
 // inheritFormat tells a store that has just been opened if its directory has the raised format.
 func (o *Options) inheritFormat(s *meta.Store) error {
 	isRaised, err := o.dataDir().HasRaisedFormat()
-	if !isRaised {
-		return err
+	if isRaised {
+		s.InheritRaisedFormat()
 	}
-	s.InheritRaisedFormat()
-	if o.ReadOnly {
-		return nil
-	}
-	return o.FS.SyncDir(o.Dir) // the last process may have died before it synced the new RUNNEL
+	return err
 }

@@ -68,6 +68,9 @@ func (b *Broker) openMeta() (*meta.Store, error) {
 	} else {
 		err = shared.MarkMade()
 	}
+	if err == nil && s.HasRaisedFormat() {
+		err = o.FS.SyncDir(o.Dir) // the last process may have died before it synced the new RUNNEL
+	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}

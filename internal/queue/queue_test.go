@@ -90,6 +90,9 @@ func withLimits(t *testing.T, limits ledger.Limits, settings meta.Queue, records
 func (f *fixture) start(create bool) {
 	f.engine.restart()
 	f.store = kit.Must(meta.Open(meta.Options{FS: f.disk, Dir: "/meta", Create: create, Ballast: "/BALLAST"}))(f)
+	if f.limits != ledger.DefaultLimits { // so that even the first checkpoint forms pages
+		f.store.RaiseFormat()
+	}
 	f.wheel = wheel.New(wheel.Options{})
 	f.coordinator = kit.Must(New(Options{
 		Store: f.store, Host: f.engine, Wheel: f.wheel, Logger: slog.New(slog.DiscardHandler),

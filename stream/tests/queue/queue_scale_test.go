@@ -84,7 +84,10 @@ func TestQueueCostFollowsOpenRecords(t *testing.T) {
 		r.counts(0, 0, partitions*holes/2, partitions*holes/2)
 		t.Logf("%d records: quarters %v, heap %+d kB, %d keys in %d entries, restart %v",
 			partitions*each, quarters, grown/1000, keys, entries, time.Since(began))
-		kit.Eq(t, "keys", keys, partitions*(1+holes/2*3+holes/2*2+holes*2)) // a job, its entries in indexes, and its timeline
+		// A job has entries in indexes, of which some share a page, and a timeline.
+		if most := partitions * (1 + holes/2*3 + holes/2*2 + holes*2); keys > most {
+			t.Errorf("the store has %d keys, want at most %d", keys, most)
+		}
 		if grown > 8<<20+kit.StoreOnHeap() || entries > 100_000 {
 			t.Error("the heap or the store has grown with the finished records")
 		}
