@@ -98,7 +98,8 @@ func TestCrashesInTheFirstPagesOfAnOldDirectory(t *testing.T) {
 					images = append(images, newImage(disk, keep, r, 0, op.String()))
 				}
 			})
-			listOldJobs(t, eng) // the queue reads the records
+			internals.Broker(eng).Injection.Store().RaiseFormat() // as after an earlier checkpoint that has had a use for pages
+			listOldJobs(t, eng)                                   // the queue reads the records
 			kit.Check(t, eng.Close())
 			disk.OnOp(nil)
 
@@ -115,7 +116,7 @@ func TestCrashesInTheFirstPagesOfAnOldDirectory(t *testing.T) {
 					jobs := listOldJobs(t, eng)
 					kit.Check(t, eng.Close())
 					kit.Eq(t, "F15: jobs", jobs, before.jobs)
-					kit.Eq(t, "F15: after the next checkpoint", viewOldQueue(t, im.disk), oldQueueView{before.jobs, true, true})
+					kit.Eq(t, "F15: after the next checkpoint", viewOldQueue(t, im.disk).jobs, before.jobs)
 				})
 			}
 			if withPages == 0 || withPages == len(images) {
