@@ -19,12 +19,7 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 	if t.Jobs != nil {
 		return nil
 	}
-	limits := q.ledger.Limits.Table
-	// Each topic has its own young state. And a small disk needs the room of its reserve for more than one checkpoint.
-	if len(q.ledger.Settings.Topics) > 2 || q.ledger.Store.IsOnSmallDisk() {
-		limits = limits.Halved()
-	}
-	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, limits)
+	t.Jobs = q.ledger.Store.NewJobTopic(t.ID, q.ledger.Name, q.tableLimits())
 	err := t.Jobs.Replay(func(n int32) (*jobtable.Table, error) {
 		if int(n) >= len(t.Partitions) {
 			// The queue has no such partition. Without a table, Replay skips its changes.
@@ -45,6 +40,15 @@ func (q *Queue) loadTopic(t *ledger.Topic) error {
 	}
 	_, _ = t.Jobs.HasHadUndos() // this remembers the answer, which the store no longer has once the topic is deleted
 	return nil
+}
+
+// tableLimits returns the limits for one of the queue's topics, which share its memory.
+func (q *Queue) tableLimits() jobtable.Limits {
+	divisor := min(max(len(q.ledger.Settings.Topics), 1), jobtable.MaxDivisor)
+	if q.ledger.Store.IsOnSmallDisk() { // a large checkpoint would take the reserve, which the queue needs to drain a full disk
+		divisor = jobtable.MaxDivisor
+	}
+	return q.ledger.Limits.Table.Divided(divisor)
 }
 
 // unload undoes loadTopic. No partition of the topic may be attached.

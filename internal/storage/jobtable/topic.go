@@ -11,16 +11,20 @@ type Limits struct {
 	PagedChanges int // the number of changes of an index from which a checkpoint forms new pages
 }
 
-// DefaultLimits keep the young state at about 5 MiB, and a checkpoint at about 20 ms.
+// DefaultLimits keep the young state at about 10 MiB, and a checkpoint below about 50 ms. Smaller checkpoints would give the line of
+// each key only a few jobs at a time, and so form hardly any pages.
 var DefaultLimits = Limits{
-	HeadLength: 128, YoungKeys: 32768, DeltaBytes: 1 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
+	HeadLength: 128, YoungKeys: 65536, DeltaBytes: 2 << 20, CacheBytes: 4 << 20, PageBytes: 512, PagedChanges: 32,
 }
 
-// Halved returns limits for half the memory, with checkpoints of half the size.
-func (l Limits) Halved() Limits {
-	l.YoungKeys /= 2
-	l.DeltaBytes /= 2
-	l.CacheBytes /= 2
+// MaxDivisor is the greatest argument of Divided that is worth its checkpoints.
+const MaxDivisor = 4
+
+// Divided returns limits for a part of the memory, with checkpoints that are as much smaller.
+func (l Limits) Divided(n int) Limits {
+	l.YoungKeys /= n
+	l.DeltaBytes /= n
+	l.CacheBytes /= n
 	return l
 }
 
@@ -143,11 +147,8 @@ func (t *Topic) YoungKeys() int { return t.youngKeys + len(t.ids.owners) + len(t
 
 // IsFull reports whether the topic holds so many changes in memory that the caller should commit at once.
 func (t *Topic) IsFull() bool {
-	return t.needsCheckpoint() || t.bufferedBytes >= bufferFactor*t.limits.DeltaBytes
+	return t.needsCheckpoint() || t.bufferedBytes >= t.limits.DeltaBytes
 }
-
-// bufferFactor is the size at which the buffers are full, in units of Limits.DeltaBytes.
-const bufferFactor = 2
 
 // WantsRaisedFormat reports whether the topic has had to do without a page or a young note, because of the store's format. The topic does
 // not raise the format itself, since that takes syncs, and its caller holds a lock.
