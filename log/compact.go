@@ -28,7 +28,7 @@ type Compaction struct {
 	// EvenIfClean runs the pass even if there is no new segment to compact, to remove the tombstones that have expired since the last
 	// pass.
 	EvenIfClean bool
-	// MapBytes is the memory for the key map, at 24 bytes a key. A bitmap of offsets takes another quarter of MapBytes.
+	// MapBytes is the memory for the key map, at 16 bytes a key. A bitmap of offsets takes another quarter of MapBytes.
 	MapBytes int64
 	// Pace is called for every n bytes that have been read or written. It may wait; its error ends the pass.
 	Pace func(n int) error

@@ -166,8 +166,8 @@ var errFull = errors.New("key map is full")
 // mapKeys records the last offset of every key from p.from on, until the map is full. Keys in damaged ranges are not
 // mapped.
 func (p *pass) mapKeys() error {
-	p.end = min(p.to, p.from+max(p.c.MapBytes, keySlotsMin*keySlotSize)/4*8)
-	p.keys = newKeyMap(p.end-p.from, p.c.MapBytes)
+	p.end = min(p.to, p.from+min(max(p.c.MapBytes, keySlotsMin*keySlotSize)/4*8, maxMappedOffsets))
+	p.keys = newKeyMap(p.from, p.end-p.from, p.c.MapBytes)
 	p.superseded = offsetSet{from: p.from}
 	for _, s := range p.segments {
 		if s.next <= p.from {

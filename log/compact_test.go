@@ -528,8 +528,8 @@ func TestCompactWithAMapOfAnySize(t *testing.T) {
 
 // The map starts at its limit if there are more keys than that, even more than an int can count.
 func TestKeyMapForAnyNumberOfKeys(t *testing.T) {
-	for keys, slots := range map[int64]int{0: 1024, 870: 1024, 871: 2048, 1 << 31: 32768, math.MaxInt64: 32768} {
-		kit.Eq(t, fmt.Sprint("slots for ", keys), len(newKeyMap(keys, 1<<20).slots), slots)
+	for keys, slots := range map[int64]int{0: 1024, 870: 1024, 871: 2048, 1 << 31: 65536, math.MaxInt64: 65536} {
+		kit.Eq(t, fmt.Sprint("slots for ", keys), len(newKeyMap(0, keys, 1<<20).slots), slots)
 	}
 }
 

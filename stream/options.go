@@ -81,8 +81,9 @@ type Options struct {
 	// default they are kept for ever. If the group never had members, or no member subscribes to the topic, the time counts from
 	// the commit. Expiry is checked every ten minutes.
 	OffsetRetention time.Duration
-	// CleanMemory limits compaction's key map, in bytes (log.cleaner.dedupe.buffer.size). The default is 16 MiB. A key takes 24
-	// bytes. Another quarter of CleanMemory is used for offsets. If the keys do not fit, compaction makes several passes.
+	// CleanMemory limits compaction's key map, in bytes (log.cleaner.dedupe.buffer.size). The default is 16 MiB. That is enough for about
+	// 890,000 keys in a partition. With more, compaction makes several passes, each of which rewrites what is already compacted. Another
+	// quarter of CleanMemory is used for offsets.
 	CleanMemory int64
 	// CloseTimeout limits each step of Engine.Close: queues, consumers, producers. The default is 30 s.
 	CloseTimeout time.Duration
