@@ -24,6 +24,9 @@ func (q *Queue) write() error {
 	if err := q.ledger.Store.Err(); err != nil {
 		return err
 	}
+	if err := q.dropLostNotes(); err != nil {
+		return err
+	}
 	b := q.ledger.Store.NewBatch()
 	staged, err := q.stage(b)
 	q.totals.Counts.Syncs++
@@ -93,11 +96,6 @@ func (q *Queue) stage(b *meta.Batch) (_ *stagedChanges, err error) {
 	for _, t := range staged.topics {
 		if t.Jobs.IsFull() {
 			q.ledger.OutdateSpace()
-		}
-		for _, table := range t.Jobs.ReplayedWithNotes() { // the checkpoint is about to store those
-			if p := own(t.Partitions[table.Partition()]); !p.IsAttached {
-				p.dropLostNotes()
-			}
 		}
 		tables, stageErr := b.StageJobs(t.Jobs)
 		err = cmp.Or(err, stageErr)

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"errors"
 	"math"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -162,7 +163,9 @@ func (p *partition) attach() error {
 		return err
 	}
 	if isLost {
-		p.dropLostNotes()
+		if err := p.dropLostNotes(); err != nil {
+			return err
+		}
 		p.Table.DropYoungNotesFrom(p.Bounds.End)
 		// The queue reads the records again from where the repair has said, but within the part of the log that can be read.
 		p.restartAfterRepair(max(min(lostFrom, p.Bounds.Stable), p.Bounds.Start))
@@ -217,11 +220,31 @@ func (p *partition) storedNext() (next int64, _ error) {
 	return next, err
 }
 
-// dropLostNotes forgets the young notes of the records that the log has lost, so that new records at those offsets do not inherit them.
-// Until the partition is attached, only the store knows of such a loss.
-func (p *partition) dropLostNotes() {
-	next, _ := p.storedNext() // in doubt, a step runs again
+// dropLostNotes forgets the young notes of the records that logs have lost, before a checkpoint stores them. New records at those offsets
+// would inherit them. Until a partition is attached, only the store knows of such a loss.
+func (q *Queue) dropLostNotes() error {
+	for _, t := range q.ledger.Topics {
+		if t.Jobs == nil {
+			continue
+		}
+		for _, table := range t.Jobs.ReplayedWithNotes() {
+			if p := own(t.Partitions[table.Partition()]); !p.IsAttached {
+				if err := p.dropLostNotes(); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (p *partition) dropLostNotes() error {
+	next, err := p.storedNext()
+	if err != nil && !errors.Is(err, kafka.ErrCorrupt) { // after damage, a step had better run again
+		return err
+	}
 	p.Table.DropYoungNotesFrom(next)
+	return nil
 }
 
 // cleanerPoint returns the offset below which compaction has seen all keys. It ignores an error, since the offset only refines the count

@@ -242,6 +242,12 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
 		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
+	if span.Is(jobtable.HasNotes) {
+		if err := p.Table.ReloadNotes(span.Offset); err != nil {
+			return candidate{}, foundNone, err
+		}
+		p.MarkUnsaved()
+	}
 	switch isLost, err := p.AddRound(&span, &rec); {
 	case err != nil:
 		return candidate{}, foundNone, err

@@ -1,6 +1,7 @@
 package jobtable
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -61,7 +62,23 @@ func (t *Table) Check() ([]Job, error) {
 				counts[i])
 		}
 	}
-	return jobs, t.checkKeyQueues(queues)
+	return jobs, cmp.Or(t.checkCopies(Scheduled.Index()), t.checkCopies(Retrying.Index()), t.checkKeyQueues(queues))
+}
+
+// checkCopies compares the jobs that the stored entries of an index repeat with the originals.
+func (t *Table) checkCopies(i Index) error {
+	copies := map[int64]string{}
+	err := t.scanStored(i, Start, end, math.MaxInt, func(e Entry, value []byte) error {
+		copies[e.Offset] = string(value)
+		return nil
+	})
+	for last, value := range copies {
+		job, readErr := t.endingAt(last)
+		if err = cmp.Or(err, readErr); err == nil && value != "" && value != string(job.appendTo(nil)) {
+			return fmt.Errorf("index %d has an outdated copy of %+v", i, job)
+		}
+	}
+	return err
 }
 
 // checkKeyQueues compares the table's key queues with want, which the caller has computed from the jobs. It loads no key queue.

@@ -78,15 +78,24 @@ func (t *Table) youngEntries(i Index) []entryChange {
 	}
 	x := t.indexes[i]
 	changes := make([]entryChange, 0, x.young.len())
+	repeatsJobs := i.repeatsJobs() && t.topic.store.HasRaisedFormat()
 	x.young.each(func(e Entry) bool {
-		changes = append(changes, entryChange{storedEntry: storedEntry{e, x.values[e]}})
+		value := x.values[e]
+		if repeatsJobs {
+			if job := t.young[e.Offset]; job != nil && len(job.ID)+len(job.Reason) <= maxRepeatedText {
+				value = job.appendTo(make([]byte, 0, usualJobBytes))
+			}
+		}
+		changes = append(changes, entryChange{storedEntry: storedEntry{e, value}})
 		return true
 	})
 	return changes
 }
 
+// usualJobBytes is enough for a stored job with a short id.
+const usualJobBytes = 64
+
 func (t *Table) youngJobs() []entryChange {
-	const usualJobBytes = 64
 	changes := make([]entryChange, 0, len(t.young))
 	values := make([]byte, 0, usualJobBytes*len(t.young))
 	for _, last := range slices.Sorted(maps.Keys(t.young)) {

@@ -81,6 +81,10 @@ func checkEntry(i Index, e Entry, value []byte) (err error) {
 	switch i {
 	case ByOffset:
 		_, err = decodeJob(e.Offset, value)
+	case Scheduled.Index(), Retrying.Index():
+		if len(value) > 0 {
+			_, err = decodeJob(e.Offset, value)
+		}
 	case Arrivals:
 		_, err = decodeArrival(e, value)
 	case Reports:

@@ -225,14 +225,14 @@ func (t *Table) idAt(list Index, e Entry) (id string, found bool, err error) {
 	if young, ok := x.values[e]; ok {
 		return string(young), true, nil
 	}
-	if _, ok := x.prefetchedIDs[e]; !ok {
-		x.prefetchedIDs = map[Entry]string{}
+	if _, ok := x.prefetched[e]; !ok {
+		x.prefetched = map[Entry]string{}
 		err = t.scanStored(list, e, end, t.topic.headLength(), func(e Entry, value []byte) error {
-			x.prefetchedIDs[e] = string(value)
+			x.prefetched[e] = string(value)
 			return nil
 		})
 	}
-	id, found = x.prefetchedIDs[e]
+	id, found = x.prefetched[e]
 	return id, found, err
 }
 

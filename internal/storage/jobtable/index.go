@@ -44,6 +44,13 @@ const (
 // withoutJobs are the indexes whose entries are not jobs.
 var withoutJobs = [...]Index{AcceptedIDs, FreedIDs, FreedSlots, Arrivals, Reports, History, HistoryByAge, HistoryByOffset}
 
+// repeatsJobs reports whether the stored entries of the index may have a copy of their jobs as their values. Jobs come due in any order
+// of their offsets, so reading each from ByOffset would cost a random read.
+func (i Index) repeatsJobs() bool { return i == Scheduled.Index() || i == Retrying.Index() }
+
+// maxRepeatedText limits the bytes of the id and the error in such a copy. A long error is not worth storing twice.
+const maxRepeatedText = 400
+
 // Entry is a position in an index.
 type Entry struct {
 	At int64 // what the index is ordered by; 0 if that is only the offset
@@ -130,7 +137,7 @@ type index struct {
 	head   []Entry
 	unread Entry // head has all stored entries before this one
 
-	prefetchedIDs map[Entry]string // the values of the first stored entries of AcceptedIDs or FreedIDs
+	prefetched map[Entry]string // the values of the first stored entries: ids, or copies of jobs
 }
 
 func (x *index) storedEntries() int64 { return x.entries - int64(x.young.len()) }
@@ -166,6 +173,7 @@ func (x *index) remove(e Entry) (wasYoung bool) {
 		x.deleted = map[Entry]struct{}{}
 	}
 	x.deleted[e] = struct{}{}
+	delete(x.prefetched, e)
 	switch i, found := slices.BinarySearchFunc(x.head, e, compareEntries); {
 	case found && i == 0:
 		x.head = x.head[1:]
@@ -210,7 +218,7 @@ func (x *index) dropCache() {
 		x.unread = x.head[1]
 	}
 	x.head = slices.Clone(x.head[:min(len(x.head), 1)])
-	x.prefetchedIDs = nil
+	x.prefetched = nil
 	if x.young.len() == 0 {
 		x.young = entrySet{}
 	}

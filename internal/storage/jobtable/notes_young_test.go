@@ -114,3 +114,25 @@ func TestLostTableKeepsItsYoungNotes(t *testing.T) {
 	kit.Eq(t, "jobs", table.Count(ByOffset), 0)
 	kit.Eq(t, "notes", []string{noteOf(t, table, 0), noteOf(t, table, 2)}, []string{"v", "later"})
 }
+
+func TestFewStoredNotesBecomeYoungAgain(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	for _, offset := range []int64{0, 2, 4} {
+		beginWorkflow(t, table, offset)
+	}
+	table.SetUndo(2, &Undo{Order: 1})
+	for n := range maxReloadedNotes {
+		table.SetNote(4, Note{HandlerNote, fmt.Sprint(n), nil})
+	}
+	store.checkpoint(topic)
+
+	stored := store.countNotes()
+	for _, offset := range []int64{0, 2, 4} {
+		kit.Check(t, table.ReloadNotes(offset))
+	}
+	store.commit(topic)
+	kit.Eq(t, "keys of notes", store.countNotes(), stored-1)
+	_, table = openOne(t, store, DefaultLimits)
+	kit.Eq(t, "note after a restart", noteOf(t, table, 0), "v")
+}

@@ -176,3 +176,28 @@ func FuzzPage(f *testing.F) {
 		kit.Check(t, stage(topic).err)
 	})
 }
+
+// Jobs that come due in a random order are read from their index, and not one by one.
+func TestJobsThatComeDueNeedNoRandomReads(t *testing.T) {
+	const jobs = 4000
+	store := newFakeStore()
+	limits := DefaultLimits
+	limits.CacheBytes = 0
+	topic, table := openOne(t, store, limits)
+	for offset, due := range kit.Rand(t).Perm(jobs) {
+		kit.Check(t, table.Append(Job{Offset: int64(offset), State: Scheduled, NotBefore: int64(due)}))
+	}
+	store.checkpoint(topic)
+
+	_, table = openOne(t, store, limits)
+	before := store.reads
+	for due := range int64(jobs) {
+		job, _, err := table.First(Scheduled.Index())
+		kit.Check(t, err)
+		kit.Eq(t, "due time", job.NotBefore, due)
+		kit.Check(t, table.Put(job, Job{Offset: job.Offset}))
+	}
+	if reads := store.reads - before; reads > jobs+jobs/10 {
+		t.Fatalf("%d rows were read for %d jobs, want each entry once", reads, jobs)
+	}
+}

@@ -38,8 +38,12 @@ func (t *Table) endingAt(last int64) (job Job, err error) {
 }
 
 // jobOf returns the span of an entry.
-func (t *Table) jobOf(i Index, e Entry) (Job, error) {
-	job, err := t.endingAt(e.Offset)
+func (t *Table) jobOf(i Index, e Entry) (job Job, err error) {
+	if value, isPrefetched := t.indexes[i].prefetched[e]; isPrefetched {
+		job, err = decodeJob(e.Offset, []byte(value))
+	} else {
+		job, err = t.endingAt(e.Offset)
+	}
 	if err == nil && !job.isAt(i, e) {
 		err = errMismatch
 	}
@@ -79,8 +83,15 @@ func (t *Table) FirstEntry(i Index) (_ Entry, ok bool, err error) {
 func (t *Table) readHead(i Index) error {
 	x := t.indexes[i]
 	var head []Entry
-	err := t.scanStored(i, x.unread, end, t.topic.headLength(), func(e Entry, _ []byte) error {
+	x.prefetched = nil
+	err := t.scanStored(i, x.unread, end, t.topic.headLength(), func(e Entry, value []byte) error {
 		head = append(head, e)
+		if len(value) > 0 && (i.repeatsJobs() || i == AcceptedIDs || i == FreedIDs) {
+			if x.prefetched == nil {
+				x.prefetched = map[Entry]string{}
+			}
+			x.prefetched[e] = string(value)
+		}
 		return nil
 	})
 	if err != nil || len(head) == 0 {

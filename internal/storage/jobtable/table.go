@@ -198,7 +198,7 @@ func (t *Table) replace(old, job *Job, keepsSlotTaken bool) {
 	}
 	before, after := old.indexes(), job.indexes()
 	for n := range before {
-		stays := before[n] == after[n] && old.entryIn(before[n]) == job.entryIn(after[n])
+		stays := before[n] == after[n] && old.entryIn(before[n]) == job.entryIn(after[n]) && !after[n].repeatsJobs()
 		if i := before[n]; i != noIndex {
 			t.index(i).followers -= old.Followers
 			if !stays {
@@ -281,7 +281,6 @@ func (t *Table) removeEntry(i Index, e Entry) {
 	t.touchYoung()
 	t.remove(i, e)
 	delete(t.indexes[i].values, e)
-	delete(t.indexes[i].prefetchedIDs, e)
 }
 
 // Clear forgets all jobs, and sets Next. The owners of their ids stay in the topic, so callers must check each owner against its job.
