@@ -79,7 +79,7 @@ func (b *benchmarks) show(benchmark, unit string) string {
 
 // backlogBenchmarks returns the pattern of the benchmarks in backlogTable, for a number of jobs such as 1M.
 func backlogBenchmarks(jobs string) string {
-	return strings.ReplaceAll("QueueHotKey$/ids/^N$|QueueDueAtOnce/keys=10/^N$|QueueHotKeyCancel/./^N$|"+
+	return strings.ReplaceAll("QueueHotKey$/ids/^N$|QueueDueAtOnce/keys=10/^N$|QueueHotKeyCancel/plain/^N$|"+
 		"QueueRandomIDs/^N$|QueueBacklog/scheduled|SleepingWorkflows", "^N$", "^"+jobs+"$")
 }
 
@@ -96,7 +96,6 @@ func (b *benchmarks) backlogTable() string {
 	add("of ten keys come due at once", "the delay of the first job", "QueueDueAtOnce/keys=10", "ms-first")
 	add("of ten keys come due at once", "the delay of a job with another key", "QueueDueAtOnce/keys=10", "ms-other-key")
 	add("have one key", "the time to cancel them", "QueueHotKeyCancel/plain", "ms-cancel")
-	add("have ids and one key", "the time to cancel them", "QueueHotKeyCancel/ids", "ms-cancel")
 	add("have saved a step and sleep", "the heap", "SleepingWorkflows", "MiB-heap-more")
 	return table.Compact()
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
+	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -74,5 +75,15 @@ func TestHistoryAndNotesLeaveTheLastSpaceToTheStore(t *testing.T) {
 
 		f.engine.change(func() { f.engine.space = ledger.SpaceInReserve })
 		kit.Eq(f, "deliveries", describeLeases(kit.Must(f.acquire(1, time.Minute))(f)), []string{"5/1"})
+	})
+}
+
+// With checkpoints of the usual size, the store of a disk of some MiB runs out of room before the queue has drained it. (G10)
+func TestSmallDiskGetsSmallCheckpoints(t *testing.T) {
+	withLimits(t, ledger.DefaultLimits, meta.Queue{}, 0, func(f *fixture) {
+		limits := func() jobtable.Limits { return inspect(f, func(*partition) jobtable.Limits { return f.queue.tableLimits() }) }
+		kit.Eq(f, "limits on a large disk", limits(), jobtable.DefaultLimits)
+		f.disk.SetFree(12 << 20)
+		kit.Eq(f, "limits on a small disk", limits(), jobtable.DefaultLimits.Divided(jobtable.MaxDivisor))
 	})
 }

@@ -46,7 +46,7 @@ type Topic struct {
 
 	changed           []*Table // since the last commit
 	youngTables       []*Table // since the last checkpoint
-	replayedWithNotes []*Table
+	replayedWithNotes []*Table // see ReplayedWithNotes
 	youngJobs         int
 	youngNotes        int // the jobs that have some
 	youngKeys         int // about how many a checkpoint would write, without the ids
@@ -56,10 +56,10 @@ type Topic struct {
 	delta          delta // the changes since the last commit
 	deltas         int64 // the number of deltas that the store may have
 	deltaBytes     int
-	hasOldNotes    bool
+	hasOldNotes    bool // see HasOldNotes
 	mustCheckpoint bool
 
-	wantsRaisedFormat bool
+	wantsRaisedFormat bool // see WantsRaisedFormat
 
 	staged           []*Table // the tables in the running commit
 	stagedCheckpoint bool
