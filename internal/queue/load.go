@@ -166,7 +166,9 @@ func (p *partition) attach() error {
 		if err := p.dropLostNotes(); err != nil {
 			return err
 		}
-		p.Table.DropYoungNotesFrom(p.Bounds.End)
+		if err := p.Table.RemoveNotesFrom(p.Bounds.End); err != nil {
+			return err
+		}
 		// The queue reads the records again from where the repair has said, but within the part of the log that can be read.
 		p.restartAfterRepair(max(min(lostFrom, p.Bounds.Stable), p.Bounds.Start))
 		return nil
@@ -276,6 +278,10 @@ func (p *partition) dropJobsFrom(end int64) error {
 		p.MarkUnsaved()
 	}
 	if end < p.Table.Next() {
+		// A checkpoint may have stored young notes after the store had deleted the others.
+		if err := p.Table.RemoveNotesFrom(end); err != nil {
+			return err
+		}
 		p.Table.SetNext(end)
 		p.MarkUnsaved()
 	}

@@ -242,11 +242,14 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
 		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
-	if span.Is(jobtable.HasNotes) {
-		if err := p.Table.ReloadNotes(span.Offset); err != nil {
+	if span.Is(jobtable.HasNotes) && q.ledger.Space() == ledger.SpaceAmple {
+		isReloaded, err := p.Table.ReloadNotes(span.Offset)
+		if err != nil {
 			return candidate{}, foundNone, err
 		}
-		p.MarkUnsaved()
+		if isReloaded {
+			p.MarkUnsaved()
+		}
 	}
 	switch isLost, err := p.AddRound(&span, &rec); {
 	case err != nil:

@@ -146,6 +146,7 @@ func (p *partition) dropLostTable() error {
 // restart resets what the partition and the parts keep in memory, and revokes the partition's leases. The caller has just cleared the
 // table.
 func (p *partition) restart() {
+	p.endAtAttach = p.Bounds.End
 	q := p.queue
 	p.Restarts++
 	p.IsAttached = true

@@ -8,7 +8,7 @@
 //     splits them.
 //   - A job is young if it has changed since the last checkpoint. A young job is kept in memory, and its key in the store is
 //     missing or outdated. A commit makes the changes durable by writing a delta: one key for each topic, which lists the
-//     changes. Most jobs are finished before they get a key. A job's first notes are young too (notes_young.go).
+//     changes. Most jobs are finished before they get a key. Notes can be young too (notes_young.go).
 //   - A checkpoint is a commit that writes all that is young as keys, and deletes the deltas. After a checkpoint, only the first
 //     entries of each index, its head, and the lines of the busy keys stay in memory.
 //   - A page is one row of the store with neighbouring entries of an index (page.go). Only the draft, through which all stored keys

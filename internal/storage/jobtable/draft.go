@@ -11,7 +11,7 @@ type Store interface {
 	Get(key []byte, fn func(value []byte) error) (found bool, err error)
 	// Scan calls fn for the keys in [from, to) in order, until it returns false. Key and value are valid during the call.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool)) error
-	// HasRaisedFormat reports whether earlier releases refuse the store, so that pages and young notes may be written.
+	// HasRaisedFormat reports whether earlier releases refuse the store, so that the forms of format 3 may be written.
 	HasRaisedFormat() bool
 }
 

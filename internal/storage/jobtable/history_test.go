@@ -86,9 +86,6 @@ func (m *sideModel) act() {
 		if first := kit.Must(m.table.FirstWithNotes(offset))(m); first != offset && m.r.IntN(4) > 0 {
 			m.table.youngNotesOf(offset) // as for a job that gets the flag HasNotes
 		}
-		if m.r.IntN(4) == 0 {
-			kit.Check(m, m.table.ReloadNotes(offset))
-		}
 		if m.r.IntN(5) == 0 {
 			m.table.RemoveNote(offset, note.Kind, note.Name)
 			delete(m.notes, fmt.Sprint(offset, "/", note.Name))

@@ -173,6 +173,20 @@ func (t *Table) RemoveNotes(offset int64, from string, limit int) (next string, 
 	return keys[limit-1] + "\x00", unread, nil
 }
 
+// RemoveNotesFrom removes the notes of all jobs from an offset on, because the log has lost those records.
+func (t *Table) RemoveNotesFrom(from int64) error {
+	for {
+		offset, err := t.FirstWithNotes(from)
+		if offset >= NoRecord || err != nil {
+			return err
+		}
+		if _, _, err := t.RemoveNotes(offset, "", math.MaxInt); err != nil {
+			return err
+		}
+		from = offset + 1
+	}
+}
+
 // FirstWithNotes returns the lowest offset at or after from that has notes, or math.MaxInt64 if there is none.
 func (t *Table) FirstWithNotes(from int64) (int64, error) {
 	stored, err := t.firstOffset(kindNote, from)

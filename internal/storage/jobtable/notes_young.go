@@ -11,13 +11,13 @@ import (
 
 // Most workflows end within moments, and their notes are then removed. So a job's first notes are young, as the job is: they stay in
 // memory, and deltas make them durable. The notes of one job are either all young or all stored. They are stored by the next
-// checkpoint, or as soon as they are too large. If they are few, they become young again with the job's next attempt.
+// checkpoint, or as soon as they are too large.
 
 // The limits of a job's young notes.
 const (
 	maxYoungNotes     = 256
 	maxYoungNoteBytes = 4 << 10 // of a note's name and value
-	maxReloadedNotes  = 8       // more would take longer to store again than to read
+	maxReloadedBytes  = 1 << 10 // of all its notes; see ReloadNotes
 )
 
 // youngNotes has the notes of the jobs that have none in the store.
@@ -95,7 +95,8 @@ func (t *Table) scanNotes(offset int64, from Note, last NoteKind, visit func(kin
 // writeNote sets a note, and keeps value. name is the one in its key.
 func (t *Table) writeNote(offset int64, kind NoteKind, name string, value []byte) {
 	if young := t.youngNotes.byOffset[offset]; young != nil {
-		if len(young.notes) < maxYoungNotes && canBeYoung(kind, len(name)+len(value)) {
+		// The transaction that enqueues an undo writes a note straight to the store, so a job with an undo has its notes there.
+		if len(young.notes) < maxYoungNotes && len(name)+len(value) <= maxYoungNoteBytes && kind != UndoNote {
 			t.setYoungNote(offset, young, Note{kind, name, value})
 			return
 		}
@@ -127,34 +128,30 @@ func (t *Table) setYoungNote(offset int64, young *jobNotes, note Note) {
 	}
 }
 
-// ReloadNotes makes the stored notes of a job young, if they are few. Call it before an attempt. A retry has only an event and its totals,
-// and would otherwise read the store for them four times.
-func (t *Table) ReloadNotes(offset int64) error {
-	if t.youngNotes.byOffset[offset] != nil || !t.topic.store.HasRaisedFormat() {
-		return nil
+// ReloadNotes makes the stored notes of a job young if they are only a few events and their totals, and reports whether it has. Call it
+// before an attempt: a retry would otherwise read the store for them four times. Steps and signals stay where they are, since damage to
+// any delta would lose them.
+func (t *Table) ReloadNotes(offset int64) (isReloaded bool, _ error) {
+	if t.youngNotes.byOffset[offset] != nil || !t.topic.store.HasRaisedFormat() || t.topic.IsFull() {
+		return false, nil
 	}
 	var notes []Note
-	mayBeYoung := true
+	size := 0
+	mayReload := false
 	err := t.scanNotes(offset, Note{}, math.MaxUint8-1, func(kind NoteKind, name, value []byte) (more bool) {
-		if mayBeYoung = len(notes) < maxReloadedNotes && canBeYoung(kind, len(name)+len(value)); mayBeYoung {
-			notes = append(notes, Note{kind, string(name), bytes.Clone(value)})
-		}
-		return mayBeYoung
+		notes = append(notes, Note{kind, string(name), bytes.Clone(value)})
+		size += len(name) + len(value)
+		mayReload = (kind == noteTotals || kind == SlotNote) && size <= maxReloadedBytes
+		return mayReload
 	})
-	if err != nil || !mayBeYoung {
-		return err
+	if err != nil || !mayReload {
+		return false, err
 	}
 	for _, n := range notes {
 		t.deleteKey(noteKey(offset, n.Kind, n.Name))
 		t.setYoungNote(offset, t.youngNotesOf(offset), n)
 	}
-	return nil
-}
-
-// canBeYoung reports whether a note of this kind and size can be young. The transaction that enqueues an undo writes a note straight to
-// the store, so a job with undos has its notes there.
-func canBeYoung(kind NoteKind, size int) bool {
-	return size <= maxYoungNoteBytes && kind != UndoNote && kind != UndoJobNote
+	return true, nil
 }
 
 // takeYoungNotes removes the young notes of a job, and returns them.
@@ -191,8 +188,8 @@ func (t *Table) storeAllYoungNotes() {
 // ReplayedWithNotes returns the tables to which Replay has given young notes, until the next checkpoint stores those.
 func (t *Topic) ReplayedWithNotes() []*Table { return t.replayedWithNotes }
 
-// DropYoungNotesFrom forgets the young notes from an offset on, because the log has lost those records. Stored notes are the
-// concern of the store; see NotesFrom.
+// DropYoungNotesFrom forgets the young notes from an offset on, because the log has lost those records. The store deletes the
+// stored ones itself; see NotesFrom.
 func (t *Table) DropYoungNotesFrom(from int64) {
 	for offset := range t.youngNotes.byOffset {
 		if offset >= from {

@@ -115,24 +115,31 @@ func TestLostTableKeepsItsYoungNotes(t *testing.T) {
 	kit.Eq(t, "notes", []string{noteOf(t, table, 0), noteOf(t, table, 2)}, []string{"v", "later"})
 }
 
-func TestFewStoredNotesBecomeYoungAgain(t *testing.T) {
+func TestOnlyFewEventsBecomeYoungAgain(t *testing.T) {
 	store := newFakeStore()
 	topic, table := openOne(t, store, DefaultLimits)
-	for _, offset := range []int64{0, 2, 4} {
-		beginWorkflow(t, table, offset)
-	}
-	table.SetUndo(2, &Undo{Order: 1})
-	for n := range maxReloadedNotes {
-		table.SetNote(4, Note{HandlerNote, fmt.Sprint(n), nil})
-	}
+	const retry, longError, workflow = 0, 2, 4
+	beginWorkflow(t, table, workflow)
+	table.SetEvent(retry, 0, &Event{Error: "down"})
+	table.SetEvent(longError, 0, &Event{Error: strings.Repeat("x", maxReloadedBytes)})
 	store.checkpoint(topic)
 
-	stored := store.countNotes()
-	for _, offset := range []int64{0, 2, 4} {
-		kit.Check(t, table.ReloadNotes(offset))
+	for _, offset := range []int64{retry, longError, workflow} {
+		kit.Eq(t, fmt.Sprint("job ", offset, " is reloaded"), kit.Must(table.ReloadNotes(offset))(t), offset == retry)
 	}
 	store.commit(topic)
-	kit.Eq(t, "keys of notes", store.countNotes(), stored-1)
+	kit.Eq(t, "keys of notes", store.countNotes(), 2)
 	_, table = openOne(t, store, DefaultLimits)
-	kit.Eq(t, "note after a restart", noteOf(t, table, 0), "v")
+	kit.Eq(t, "events after a restart", len(kit.Must(table.Notes(retry, SlotNote, "", math.MaxInt))(t)), 1)
+}
+
+func TestRemoveNotesFromTakesYoungAndStoredOnes(t *testing.T) {
+	store := newFakeStore()
+	topic, table := openOne(t, store, DefaultLimits)
+	beginWorkflow(t, table, 0)
+	beginWorkflow(t, table, 2)
+	store.checkpoint(topic)
+	beginWorkflow(t, table, 4)
+	kit.Check(t, table.RemoveNotesFrom(1))
+	kit.Eq(t, "notes", []string{noteOf(t, table, 0), noteOf(t, table, 2), noteOf(t, table, 4)}, []string{"v", "", ""})
 }
