@@ -91,8 +91,8 @@ func (d *Delivery) check(ctx context.Context) error {
 // ReadCommitted consumers see them once. A record without the header traceparent gets the job's trace headers.
 //
 // A record that goes to a topic of this queue and has the job's own id is the job's next round. Finish gives it the header
-// Replace, so that DedupWindow does not drop it as a duplicate. The next round counts only if no other record replaces the job
-// meanwhile.
+// Replace, so that DedupWindow does not drop it as a duplicate. If another record replaces the job meanwhile, the next round does not
+// run.
 //
 // After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run again.
 // After any other error nothing has happened, and the attempt continues. Errors: ErrRecordTooLarge; those of Sender.ProduceSync;
@@ -174,9 +174,8 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 	return children[0], true, nil
 }
 
-// Now returns the time according to Options.WallClock, which is the clock that NotBefore and Suspend use. A worker in another
-// process can only estimate that clock from its last call to the queue. There, Now returns the latest time that the clock can
-// show, so that no wait that is counted from Now ends early. On a cluster without FullQueues, Now returns time.Now.
+// Now returns the time according to Options.WallClock, which is the clock that NotBefore and Suspend use. A worker in another process
+// gets an estimate, which may be ahead of that clock but is never behind it. On a cluster without FullQueues, Now returns time.Now.
 func (d *Delivery) Now() time.Time {
 	if d.attempt() == nil {
 		return time.Now()
@@ -214,10 +213,9 @@ func Suspend(until time.Time) error {
 // If the old job is running, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
 // 1, they do not overlap.
 //
-// A limit above 0 bounds the delay, so that a steady stream of replacements cannot postpone the job for ever. The job is then due
-// no later than limit after the due time of the first job that was replaced. limit is rounded up to a millisecond. Once the limit
-// has passed, a new record keeps the old job's place among the waiting jobs. If the old job is running by then, its success
-// counts, and the new job starts after that attempt.
+// A limit above 0 keeps a steady stream of replacements from postponing the job for ever. The job is then due at most limit after the due
+// time of the first job that was replaced. Once that time has passed, a new record takes the old job's place in the queue. If the old job
+// is in work by then, its success counts, and the new job starts after that attempt.
 //
 // A cluster without FullQueues refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {

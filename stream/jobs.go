@@ -49,9 +49,8 @@ func NotBefore(t time.Time) Header {
 // NotAfter returns a header that gives a job a deadline. If the job is still open at t, according to Options.WallClock, the queue
 // cancels it as Jobs.CancelTree does. The job never starts from t on. t is rounded up to a millisecond.
 //
-// A job that is dead at its deadline stays dead, and is cancelled if you try to run it again. The queue logs each expiry, and
-// each such dead job that holds undos; these lines are rate-limited. A next round does not inherit the deadline, so give its
-// record a header of its own.
+// A job that is dead at its deadline stays dead, and is cancelled if you try to run it again. The queue logs each expiry. A next round
+// (see Delivery.Finish) does not inherit the deadline, so give its record a header of its own.
 //
 // A cluster without FullQueues refuses the record with ErrUnsupported.
 func NotAfter(t time.Time) Header {
@@ -259,9 +258,8 @@ func (f *JobFilter) toQueue() (query.Filter, error) {
 }
 
 // Jobs finds and changes the jobs of one queue, whether or not the queue is open. It is safe for concurrent use, also from a
-// handler. A call covers every job whose produce or commit had returned, even behind an open transaction. To do so, it first
-// reads the records that the queue has not read yet. Jobs keep running meanwhile, so a long call may see different jobs at
-// different moments.
+// handler. A call first reads the records that the queue has not read yet, so it sees every job that was enqueued before the call. Jobs
+// keep running meanwhile, so a long call may see different jobs at different moments.
 //
 // Errors of all methods: ErrUnknownGroup if no queue has ever been opened with the name; ErrInconsistentProtocol if the name
 // belongs to a consumer group; ErrDiskFull if the disk is full and the call would have to read a long backlog first; ErrClosed;
@@ -346,7 +344,7 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 //
 // If a selected job is running, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
 // ignored. Until the handler returns, the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work.
-// A selected job cannot escape by finishing with a next round during the call.
+// If the job enqueues its next round during the call, that round is cancelled too.
 //
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
@@ -357,15 +355,14 @@ func (j *Jobs) Cancel(ctx context.Context, f JobFilter) (int, error) {
 // children, the next rounds of those children, and their descendants in turn. Other records from Finish and Save are not
 // descendants. Once the call has returned, no descendant starts, even after a crash.
 //
-// The returned number includes the descendants, except those whose handlers were just committing records. They are cancelled a
-// moment later.
+// The returned number includes the descendants, but may miss one that was just calling Finish or Save.
 func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 	return j.change(ctx, backend.CancelTree, f, time.Time{})
 }
 
 // RunNow durably makes the selected jobs run without further delay, if they are scheduled, retrying or dead. It returns their
-// number, even with an error. QueueConfig.PerKey still applies. A dead job starts again with attempt 1, and a dead parent starts
-// after its children.
+// number, even with an error. QueueConfig.PerKey still applies. A dead job starts again with attempt 1, after any of its children that
+// run again too.
 //
 // A dead job frees its id, so the id may have a later job. RunNow then treats the dead job as follows:
 //
@@ -373,8 +370,8 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 //   - It is finished as replaced if the call also selects the later job, or if the later job has the header Replace.
 //   - It is finished as a duplicate if another job blocks the id.
 //
-// Such jobs are logged, and not counted. The undos of those that are finished are late; see job.Undo. A held undo is left out, unless
-// the filter has an Offset, an ErrorKind, or the Error "late undo is held".
+// These jobs are logged, and are not in the returned number. If such a job is finished, its undos are late; see job.Undo. RunNow skips a
+// held undo, unless the filter has an Offset, an ErrorKind, or the Error "late undo is held".
 //
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {

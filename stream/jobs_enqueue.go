@@ -25,9 +25,8 @@ type Ticket struct {
 
 	// Kind is the HeaderKind of the job that the ticket names. For a duplicate, it may differ from the kind that was enqueued.
 	Kind string
-	// UnixMilli and Checksum are the timestamp and the checksum of the job's record. They tell it from another record that gets
-	// the same offset later. Like Kind, they are zero if they are not known: in the ticket of a duplicate whose job has lost its
-	// record, and in a ticket that a program has built itself.
+	// UnixMilli and Checksum are the timestamp and the checksum of the job's record. They tell it from another record that gets the same
+	// offset later. Like Kind, they are zero if they are not known.
 	UnixMilli int64
 	Checksum  uint32
 }

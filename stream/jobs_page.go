@@ -21,9 +21,8 @@ const maxJobPage = 100_000
 // queue with QueueConfig.KeepFinished, the newest finished job comes first. Dead jobs that still lack their dead-letter copy
 // come before the others.
 //
-// If the queue is closed or behind, Page reads only a few thousand of the unread records first, whereas List reads them all. If
-// at most 100 000 records are then left and they have ids, Page reads those too, for at most 3 s or half of the time until ctx's
-// deadline. While records are unread, the page lacks their jobs, and may show jobs that they replace.
+// If the queue is closed or behind, Page reads only some of its unread records, for a few seconds at most, whereas List reads them all.
+// The page then lacks the jobs of the remaining records, and may show jobs that they replace.
 //
 // Page returns the jobs that it could read together with the first error. Errors: ErrInvalidConfig for a limit outside 1 to
 // 100 000, an unknown state, or a from that Page has not returned.

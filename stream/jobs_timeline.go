@@ -79,7 +79,7 @@ func newJobEvent(e *timeline.Entry) JobEvent {
 
 // Timeline yields what has happened to a job: first its parent, then its own events in order, then its children and its undos. It
 // finds the job by its Topic, Partition and Offset. A long timeline is cut to the first 100 and the last 400 events, and to 200
-// children. Failed children have priority among those, but there is room for 20 open ones.
+// children. Failed children are shown in preference to others.
 //
 // Besides the calls of its current round, a job keeps only 250 events: the first 50 and the last 200 of its attempts, signals,
 // changes and earlier calls. To have the error of every attempt, log it in the handler.
@@ -107,9 +107,9 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 	}
 }
 
-// Rewind durably makes a waiting or dead workflow run again from the call with this name. It drops that call and all later calls.
-// The dropped steps get new tokens, so their effects are repeated. What outbox.Once has recorded stays. The job's signals stay
-// too, so a repeated Await gets its old signal at once.
+// Rewind durably makes a workflow run again from the call with this name. The job may be dead, or open and not in work. It drops that
+// call and all later calls. The dropped steps get new tokens, so their effects are repeated. What outbox.Once has recorded stays. The
+// job's signals stay too, so a repeated Await gets its old signal at once.
 //
 // Rewind does not check the job's deadline (see NotAfter). It accepts a dead job whose deadline has passed, but the queue then
 // cancels the job and runs its undos. The command and the web page refuse such a rewind.

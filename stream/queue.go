@@ -30,11 +30,11 @@ var ErrLeaseLost error = kafka.ErrLeaseLost
 // see Engine.Jobs. It is safe for concurrent use.
 //
 // Accept, Release, Reject and Renew apply to all their deliveries or to none. They apply to none if they return ErrLeaseLost or
-// ErrClosed, or if ctx has already ended. The first three are acknowledgements, and return when they are durable. After
+// ErrClosed, or if ctx has already ended. Accept, Release and Reject are acknowledgements, and return when they are durable. After
 // ErrOutcomeUnknown the acknowledgement is in effect in this process and is stored as soon as possible; do not repeat it.
 //
-// During a storage error, Run and Receive wait instead of failing. They leave damaged records undelivered, and continue with the
-// others, until Engine.SkipCorrupt gives the damaged records up. The cause is logged, and Admin.Explain names it.
+// During a storage error, Run and Receive wait instead of failing. They skip damaged records, which stay in the queue until
+// Engine.SkipCorrupt gives them up. The cause is logged, and Admin.Explain names it.
 //
 // # Backlogs
 //

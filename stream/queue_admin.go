@@ -62,18 +62,15 @@ type QueueClient struct {
 type QueueStats struct {
 	// Ready counts the jobs that wait only for a worker, and InWork the jobs that a worker has.
 	//
-	// An open queue reads records as they arrive. If a queue is closed or behind, Groups and Explain first read a few thousand
-	// records. If at most 100 000 records are then left and they have ids, the calls read those too, for at most 3 s or half of
-	// the time until their deadline. While records are unread, the counts are an estimate: each unread record counts as ready,
-	// even if it is a duplicate or scheduled, and a job that it replaces still counts too.
+	// If a queue is closed or behind, the counts can be estimates; see Queue. Each unread record then counts as ready, even if it is a
+	// duplicate or scheduled, and a job that it replaces still counts too.
 	Ready  int64
 	InWork int64
-	// Waiting counts the retrying jobs (JobRetrying): those that wait for the end of a backoff or another delay, and those whose
-	// records are damaged. It also counts jobs during the first try of their dead-letter copy. Despite its name, it does not
-	// count ready, scheduled or held jobs.
+	// Waiting counts the retrying jobs (JobRetrying), and no ready, scheduled or held ones. A job whose record is damaged counts as
+	// retrying, and so does a job during the first try of its dead-letter copy.
 	Waiting int64
 	Dead    int64
-	// WaitingUntil is when the first of the jobs in Waiting is due; zero if there is none.
+	// WaitingUntil is when the first retrying job is due; zero if there is none.
 	WaitingUntil time.Time
 	// Oldest is the longest time for which a job has been due, among those that are not finished, scheduled or dead. A
 	// job is due from its timestamp or its NotBefore, whichever is later.

@@ -16,14 +16,15 @@ import (
 //
 // MaxAttempts, Lease, DeadLetter, PerKey, RatePerKey, DedupWindow, KeepDead, KeepFinished, KeepValues, HoldLateUndos, MaxOpenJobs,
 // MaxWait and MaxOpenJobsPerKey are stored with the queue. They apply to all Queue values with that Group, and to the Kafka clients that
-// work on the queue through stream/wire. While the open values differ, the queue combines them:
+// work on the queue through stream/wire. If the open Queue values have different settings, the queue combines them:
 //
 //   - the lowest PerKey, RatePerKey, MaxOpenJobs, MaxWait and MaxOpenJobsPerKey that is set;
-//   - the highest MaxAttempts, Lease, DedupWindow, KeepDead and KeepFinished, where a default counts with its meaning;
+//   - the highest MaxAttempts, Lease, DedupWindow, KeepDead and KeepFinished. A default counts too, so an unset KeepDead keeps dead jobs
+//     for ever;
 //   - KeepValues and HoldLateUndos if any value sets them, and the newest DeadLetter that is set.
 //
-// A value ceases to count when it is closed, except that DedupWindow, KeepDead and KeepFinished shorten only ten minutes later, also
-// across a restart. On a share group, the last NewQueue decides alone.
+// The settings of a Queue stop counting when it is closed. DedupWindow, KeepDead and KeepFinished shorten only ten minutes later, even
+// across a restart. On Kafka without FullQueues, the last NewQueue decides alone.
 //
 // The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
 // Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.
@@ -63,8 +64,8 @@ type QueueConfig struct {
 	// Lease is also how long a handler of Run keeps its job without contact with the server.
 	Lease time.Duration
 	// MaxRunTime is how long a handler of Run may take before its context ends. The default is 1 h. A handler that keeps running
-	// is counted, named by Admin.Explain, and logged after another second. It keeps its worker and its record until it returns,
-	// and what it returns counts. MaxRunTime also limits how long the heartbeats of a Kafka client renew the lease of a job.
+	// is counted, named by Admin.Explain, and logged after another second. It keeps its worker and its job until it returns, and its
+	// result still decides the attempt. MaxRunTime also limits how long the heartbeats of a Kafka client renew the lease of a job.
 	MaxRunTime time.Duration
 	// DrainTimeout is how long running handlers keep their context when Run is stopping. The default is 30 s.
 	DrainTimeout time.Duration
@@ -75,9 +76,9 @@ type QueueConfig struct {
 
 	// PerKey is how many jobs of one key in a partition may be started at a time. By default there is no limit. Each key has
 	// PerKey slots, which go to its due jobs in the order of the log. A job that has started keeps its slot until it is finished
-	// or dead, even while it waits for a retry or snoozes. With 1, for example, the second job of a key starts only after the
-	// first has succeeded, died or been cancelled. Records with a nil key are not limited, and no key delays another. A change of
-	// PerKey also applies to the jobs that are already in the queue.
+	// or dead, even while it waits for a retry or snoozes. With 1, for example, the second job of a key is held until the first has
+	// succeeded, died or been cancelled. Records with a nil key are not limited, and no key delays another. A change of PerKey also
+	// applies to the jobs that are already in the queue.
 	PerKey int
 	// Rate is how many jobs this Queue value starts in a second, retries included. By default there is no limit. Up to a rate of
 	// 100, starts are evenly spaced. Above that they come in bursts, each with the starts of at most 50 ms.
@@ -105,9 +106,8 @@ type QueueConfig struct {
 	// result, so TopicConfig.DeleteFinished keeps the record that long. The history blocks no id; DedupWindow does that. It is
 	// protected from jumps of the clock as described for KeepDead.
 	//
-	// When the disk is short of space, the oldest jobs leave the history early, and their number is logged; see Options.MinFree.
-	// On Kafka, that happens when the keeper's cache has used a third of its space and no job is ready, or when results have
-	// filled it to 40 %.
+	// When the disk is short of space, the oldest jobs leave the history early, and their number is logged; see Options.MinFree. On
+	// Kafka, the space that counts is that of the keeper's cache.
 	KeepFinished time.Duration
 	// KeepValues makes the history keep the values of a job's steps, signals, messages and children in its timeline, up to 1024
 	// bytes of each. The values may be secrets, so by default they are deleted when the job is finished. See Jobs.Timeline.
@@ -119,57 +119,51 @@ type QueueConfig struct {
 	// are held meanwhile, in the order of the log, and delay no other key. Records with a nil key are not limited.
 	RatePerKey float64
 
-	// HoldLateUndos leaves all late undos to an operator. An undo (see job.Undo) is late if the id of its workflow has a later job that
-	// has not waited for it. By default a late undo runs if its record has a token and, outside that, does not contain the workflow's
-	// id, and any other is held. Set this option if an undo has a token, and yet finds its effect by something else, such as a number.
+	// HoldLateUndos leaves all late undos to an operator. By default the queue holds only some of them; job.Undo says which, and what
+	// late means. Set this option if an undo contains a token, but finds its effect by something else, such as an order number.
 	//
 	// A held undo is a dead job, whose LastError begins with "late undo is held". No other job waits for it. Jobs.RunNow runs it only if
 	// the filter has its Offset, its ErrorKind or that text as Error, so retrying all dead jobs does not.
 	// Several run in no fixed order. Jobs.Cancel and KeepDead dismiss it.
 	HoldLateUndos bool
 
-	// MaxOpenJobs makes the queue full while it has that many jobs that are neither finished nor dead, also scheduled and suspended
-	// ones. By default there is no limit. Producers of the queue's topics then wait, or get a FullError; see
-	// ProducerConfig.FailWhenFull.
+	// MaxOpenJobs makes the queue full while it has that many jobs that are neither finished nor dead. Scheduled jobs count too. By
+	// default there is no limit. Producers of the queue's topics then wait, or get a FullError; see ProducerConfig.FailWhenFull.
 	//
-	// This bound and MaxWait are soft: below them, a call of ProduceAll or a transaction of any size is accepted. They never refuse work
-	// that was accepted: retries, steps, children, mail, undos, dead letters, and calls with the context of a handler. A duplicate or a
-	// replacement is refused like a new job.
+	// While this bound and MaxWait have any room, they accept a call of ProduceAll or a transaction of any size. They never refuse work
+	// that follows from a stored job: retries, steps, children, mail, undos, dead letters, and calls with the context of a handler. A
+	// duplicate or a replacement is refused like a new job.
 	//
-	// With FullQueues, a client may go on for 100 ms and a round trip after the queue is full, and takes up to 10 s to notice a first
-	// bound. On Kafka, the bounds apply only to clients that have the queue open or use Jobs.Enqueue. Without an answer from the
-	// queue's keeper for 2 s, a client goes by the last one. Calls in different processes do not take turns. A record that must pass,
-	// such as a handler's, takes those with it that wait before it in the same producer and partition.
+	// In a queue with a keeper, a client notices 100 ms and a round trip late that the queue is full, and up to 10 s late that the queue
+	// has got its first bound. If the keeper does not answer for 2 s, the client uses its last answer. On Kafka, the bounds apply only to
+	// clients that have the queue open or use Jobs.Enqueue. A producer keeps the order of a partition. So if it gets a record that no
+	// bound refuses, such as one from a handler, it also sends the earlier records that were waiting for room.
 	MaxOpenJobs int
 	// MaxWait makes the queue full while a new job would wait longer than this for a worker. By default there is no limit.
 	//
-	// The wait is estimated as the ready jobs, times the recent time of a job, divided by the workers. If jobs have lately started more
-	// slowly than that, as under a Rate, their pace counts instead. The longest job is left out, and the pace is forgotten after a few
-	// minutes without a job, or a few times MaxWait if that is longer. While busy or paused workers start no job, the wait is that of the
-	// oldest ready job. FullError.RetryAfter says when to try again.
+	// The queue estimates the wait from the number of ready jobs and the workers' pace in the last minutes. While busy or paused workers
+	// start no job, it takes the wait of the oldest ready job instead. FullError.RetryAfter says when to try again.
 	//
-	// A job does not count if it waits for its time, its key or a signal, or if idle workers cannot start it, as when none runs its kind.
-	// Nothing is refused while the queue has no worker: before Run, after Close, or once no worker has held a job or waited for one for
-	// 10 s. So set MaxOpenJobs too.
+	// Scheduled and held jobs do not count, nor do those that idle workers cannot start, such as jobs of an unknown kind. Nothing is
+	// refused while the queue has no worker: before Run, after Close, or once no worker has held a job or waited for one for 10 s. So set
+	// MaxOpenJobs too.
 	MaxWait time.Duration
 	// MaxOpenJobsPerKey makes the queue full for one key while that many jobs of the key, in all partitions and topics, are neither
 	// finished nor dead. By default there is no limit. Records with a nil key are not limited. A call that waits for its key takes no
 	// room under the other bounds, and delays no other key.
 	//
-	// The bound is soft like MaxOpenJobs, and checks a call of ProduceAll or a transaction at the first record of each key. A
-	// transaction that has written to the queue does not wait for a key, and fails at once.
+	// A call of ProduceAll or a transaction is checked only at its first record for each key. A transaction that has already written to
+	// the queue fails at a full key, and does not wait.
 	//
-	// It never refuses work that was accepted, or a sender whose wait would hold up other keys: the outbox, recurring jobs, processors,
-	// Process, forwarders and Kafka clients. Their jobs count, within half a second.
+	// Like MaxOpenJobs, the bound lets through work that follows from a stored job. It also lets through the outbox, recurring jobs,
+	// processors, Process, forwarders and Kafka clients, because their wait would delay other keys. Their jobs still count towards it.
 	//
-	// With FullQueues, on a server as on Kafka, it applies to clients that have the queue open or use Jobs.Enqueue. A client counts its
-	// own jobs at once, and those of others after 100 ms and a round trip, so each client can fill the key's room once in that time. On
-	// Kafka, a job counts only when the keeper has copied it, and so not in or behind an open transaction. Outages and a first bound
-	// are as for MaxOpenJobs.
+	// In a queue with a keeper, the bound applies only to clients that have the queue open or use Jobs.Enqueue. A client learns of the
+	// jobs of other clients as late as for MaxOpenJobs, so several clients can exceed the bound together. On Kafka, jobs in or behind an
+	// open transaction do not count yet.
 	//
 	// The queue keeps a count in memory for each key that has open jobs. After a start, the first record with a key waits until the
-	// queue has counted its backlog. Without PerKey or RatePerKey, the bound makes the queue store each waiting job that has a key by
-	// itself, as it does a job with an id. There, a job that was in work or dead when the bound was set may count only from its next start.
+	// queue has counted its backlog.
 	MaxOpenJobsPerKey int
 }
 

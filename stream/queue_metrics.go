@@ -40,8 +40,8 @@ type QueueMetrics struct {
 	// Clients is the number of Kafka clients that work on the queue through stream/wire. The other figures include their jobs.
 	Clients int
 	// OldestReady is how long a job has been ready, waiting only for a worker. It is 0 if no job is ready, and while the queue is
-	// paused. Unlike Oldest, it leaves out jobs that run, and the time for which a job was scheduled, snoozed, held by its key or
-	// waiting for a retry. It is the longest wait among the jobs that start next in each partition.
+	// paused. Unlike Oldest, it leaves out jobs that run, and the time for which a job was scheduled, held or retrying. It is the longest
+	// wait among the jobs that start next in each partition.
 	//
 	// A record that the queue has not read yet counts from its timestamp, even if it turns out to be scheduled or held. After a
 	// restart, a job that had been held or in work counts from when it was due. On a cluster, only the keeper knows OldestReady;

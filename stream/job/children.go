@@ -26,7 +26,7 @@ const childCheckInterval = time.Hour
 // All enqueues the records as children of the job, all or none, and returns their outcomes in the same order. Until the last has ended,
 // it suspends the job as Sleep does. A child that fails does not make All return an error, and does not stop the other children.
 //
-// A child with the id of an open job is a duplicate, unless that job has outlived a cancelled parent: then the child replaces it.
+// A child with the id of an open job is a duplicate, unless the parent of that job has been cancelled. The child then replaces that job.
 //
 // The records come from Kind.Record, and their topics must be the queue's. Only the records of the first call are enqueued, and later
 // attempts ignore theirs. If the list may change between attempts, compute it in a step. A result that does not fit R fails the attempt

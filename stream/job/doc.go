@@ -13,9 +13,9 @@
 //
 // A workflow replays all its saved calls each time it wakes, so a long loop should call [Job.Continue] to start a new round without them.
 //
-// Return the errors of these functions, and of [Job.Finish]. The handler may act on only two of them: a [*StepError] and ErrNoSignal. Any
-// other error has already decided how the attempt ends, whatever the handler returns, and all later calls return that error without doing
-// anything:
+// Return the errors of these functions, and of [Job.Finish]. The handler may act on only two of them: a [*StepError] and ErrNoSignal.
+// After any other error, all later calls do nothing and return that error. The attempt then ends in one of these ways, whatever the
+// handler returns:
 //
 //   - If the job has to wait, it uses neither a worker nor an attempt. That happens in a call such as Sleep or Await, between two
 //     attempts of a step, when its queue is stopping, and when the attempt's time has run out on a full disk.
@@ -34,7 +34,7 @@
 // # The keeper
 //
 // The keeper is the process that runs a queue for workers in other processes: the Runnel server, or on Kafka the elected instance.
-// Workers on Kafka need cluster.Options.FullQueues for ids, due times, keys and workflows.
+// Ids, due times, keys and workflows need a queue with a keeper, so on Kafka set cluster.Options.FullQueues.
 //
 // # What is stored
 //
@@ -70,13 +70,11 @@ var (
 	ErrDead = errors.New(callnote.OtherDeath)
 	// ErrNoSignal: the timeout of Await or Receive has passed.
 	ErrNoSignal = errors.New("no signal has come")
-	// ErrUnknownKind fails the attempt of a job that has no handler. The job is tried again like any other. Before the attempt fails, the
-	// job waits without using an attempt: for as long as any running worker handles its kind, and for an hour after that. The hour counts
-	// from when the job is due. It starts again when the queue has had no worker at all, or when another process has taken over the
-	// queue. On a cluster without FullQueues the job does not wait.
+	// ErrUnknownKind fails the attempt of a job that has been due for an hour in which no running worker handled its kind. The job is
+	// then retried like any other. The hour starts again if the queue has no worker at all, or gets a new keeper. On a cluster without
+	// FullQueues the job does not wait.
 	ErrUnknownKind = errors.New("unknown kind of job")
-	// ErrWrongType: a stored step, result, signal, message or progress does not fit the type that was asked for. A stored field that the
-	// type lacks does not fit either, unless its value is zero; see also Try. json.RawMessage fits every value, and struct{} every
-	// result.
+	// ErrWrongType: a stored step, result, signal, message or progress does not fit the type that was asked for. That includes a stored
+	// field that is not zero and that the type lacks; see Try. json.RawMessage fits every value, and struct{} every result.
 	ErrWrongType = errors.New("wrong type")
 )

@@ -36,7 +36,7 @@ func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 // Finish also works after ctx has ended, since the work is done. On a full disk it waits for room until the attempt's context ends,
 // and other jobs run in its place meanwhile.
 //
-// Return its error. If the result or a record is too large, the job is dead with its notes.
+// Return its error. If the result or a record is too large, the job is dead, and keeps its saved steps.
 func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) error {
 	a := j.currentAttempt(ctx)
 	if err := a.decisionForEnd(ctx, "finish"); err != nil {

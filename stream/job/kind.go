@@ -23,18 +23,17 @@ type Kind[A any] struct {
 	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
 	// the job's id is its key, so that a job and the one that replaces it stay in order.
 	Key func(args A) string
-	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: the queue's value. An attempt that ends in a crash counts against the lower of the
-	// two limits. But crashes make a job dead only if it has run alone, and not before the third crash. On a cluster without FullQueues,
-	// MaxAttempts cannot exceed the queue's.
+	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: the queue's value. For attempts that end in a crash, the lower of the two limits
+	// applies; see QueueConfig.MaxAttempts. On a cluster without FullQueues, MaxAttempts cannot exceed the queue's.
 	MaxAttempts int
-	// Timeout lowers QueueConfig.MaxRunTime, after which the context of an attempt ends; 0: the queue's value.
+	// Timeout is how long an attempt may take before its context ends; 0: QueueConfig.MaxRunTime, which it must not exceed.
 	Timeout time.Duration
 	// Backoff replaces QueueConfig.Backoff; nil: the queue's function.
 	Backoff func(attempt int) time.Duration
 	// Codec encodes the arguments; nil: JSON, which refuses the values that stream.JSONCodec refuses. A stored field that A lacks is
 	// logged, and otherwise ignored; Queue.Rehearse finds it before a deploy. A job whose arguments do not decode is dead at once, unless
-	// the error comes from stream.RetryAfter or Snooze. Those mean the same as from the handler. The JSON methods of arguments, values of
-	// steps, signals, messages and results may return them too.
+	// the error comes from stream.RetryAfter or Snooze, which delay the job as usual. The JSON methods of arguments, step values,
+	// signals, messages and results may return those two as well.
 	Codec stream.Codec[A]
 }
 

@@ -20,8 +20,8 @@ import (
 // either, its unread messages are logged, and shown in its timeline. SendOrStart starts a new job for them instead.
 //
 // If the box has received a message with the same key within a day, Send drops the new message and returns nil, even if the job has ended
-// since. So with a key, Send can be repeated after any error. "" means no key. But if a message has killed its job, its key is free
-// again once the message has been dropped with that job; see Receive.
+// since. So with a key, Send can be repeated after any error. "" means no key. If a job dies of a message of the wrong type (see
+// Receive), the key is free again once the message is dropped with that job.
 //
 // Errors: stream.ErrUnknownJob; stream.ErrBufferFull if the box has 10 000 unread messages or 16 MiB; stream.ErrRecordTooLarge, see
 // stream.MaxJobValue; stream.ErrInvalidRecord unless the box has 1 to 255 bytes and the key at most 1024; those of stream.Jobs.
@@ -42,12 +42,11 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // message starts no job when its job dies, or is cancelled from outside or by its deadline. If the job that a message has started does not
 // read it either, the message is logged as for Send.
 //
-// A key makes the call safe to repeat, as for Send. But if the message with that key was dropped unread, the repeat is accepted. If the
-// dropped message came from Send, the repeat can start a job. Otherwise it only reaches a job that is open.
+// A key makes the call safe to repeat, as for Send. But if the first message with that key was dropped unread, the repeat is accepted. It
+// can start a job only if the dropped message came from Send.
 //
-// If the id has no open job and the queue or the key of start is full, the call waits for room like Enqueue, or fails with
-// Config.Producer.FailWhenFull. After stream.ErrFull, the message is not stored. No bound refuses a message to an open job, or the job that
-// such a message starts later.
+// If the id has no open job and the queue or the key of start is full, the call waits for room or fails, as Enqueue does. After
+// stream.ErrFull, the message is not stored. No bound refuses a message to an open job, or the job that such a message starts later.
 //
 // The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored.
 //
@@ -98,8 +97,8 @@ func send[T any](ctx context.Context, q *Queue, letter mail.Letter, value T) err
 // timeout works as for Await, and ends with ErrNoSignal. A message that arrives after the timeout stays for the next call.
 //
 // The job needs an id, and is dead without one. A message that does not fit T stays in the box, and fails the attempt with ErrWrongType.
-// If the job dies of that error, the message stays with the dead job, which gets it again after stream.Jobs.RunNow; a later job of the id
-// does not get it. The other messages of a dead job pass to the next job of its id, and the queue logs when that job reads one.
+// If the job dies of that error, the message stays with the dead job, which gets it again after stream.Jobs.RunNow. All other messages of
+// a dead job pass to the next job with its id.
 func Receive[T any](ctx context.Context, name, box string, timeout time.Duration) (value T, err error) {
 	c, note, err := beginWait(ctx, callnote.Receive, name)
 	if err != nil {

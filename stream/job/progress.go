@@ -12,7 +12,7 @@ import (
 
 // Progress durably replaces the job's progress with a value, as JSON. ProgressOf reads it. Each call waits for a sync, so report about
 // once a second rather than for each item. During a replay, a call that an earlier attempt had already passed does nothing, so the
-// progress is not set back. The error of Progress does not decide the attempt, and may be ignored.
+// progress is not set back. The handler may ignore the error of Progress.
 func Progress[T any](ctx context.Context, value T) error {
 	a, err := attemptOf(ctx)
 	if err != nil {

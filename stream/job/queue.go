@@ -122,11 +122,11 @@ type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) 
 
 // Open creates the queue and its topics if they are missing. No job runs before Run.
 //
-// On an engine and on a Runnel server, the queue has all features. On Kafka it has them with cluster.Options.FullQueues, and is otherwise
-// a share group.
+// On an engine and on a Runnel server, the queue has all features. On Kafka, cluster.Options.FullQueues gives it a keeper and so the same
+// features. Without that option it is a share group.
 //
-// In a queue that exists, the settings, such as PerKey, count from Run to Close; see stream.QueueConfig. So a program that only enqueues
-// does not change them for the workers. In a share group, Open itself stores them.
+// If the queue exists, settings such as PerKey apply only from Run to Close, so a program that only enqueues does not change them; see
+// stream.QueueConfig. In a share group, Open itself stores them.
 //
 // Errors: stream.ErrInvalidConfig; those of Admin.EnsureTopic, Client.NewQueue and Client.NewProducer.
 func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
@@ -210,8 +210,7 @@ func newQueue(ctx context.Context, c stream.Client, config *Config) (stream.Queu
 	return c.NewQueue(ctx, config.queueConfig())
 }
 
-// Jobs returns the means to find, cancel, move and retry the queue's jobs. In a share group on Kafka, all their calls return
-// stream.ErrUnsupported.
+// Jobs lets you find, cancel, move and retry the queue's jobs. In a share group on Kafka, all their calls return stream.ErrUnsupported.
 func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
 
 // Producer returns the producer of Enqueue, for example to send many records of Kind.Record in one call. Close closes it.

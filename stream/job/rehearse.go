@@ -32,8 +32,7 @@ type Finding struct {
 	// Call is the call at which the problem shows, as the name of its note, such as "step:reserve". It is "" if no call is involved.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
-	// that do not fit, which includes a stored field that the type lacks, as after a rename. Any other error means that the handler would not reach the
-	// job's saved calls in their order.
+	// that do not fit. Any other error means that the handler would not reach the job's saved calls in their order.
 	Err error
 }
 
@@ -45,21 +44,20 @@ func (f Finding) String() string {
 
 var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying}
 
-// Rehearse tries the handlers on all open jobs, and yields each job that they would not take over as it is. Call it after Kind.Handle. It
-// changes no job, and works while other instances run them. In a test on a restored backup, fail on any finding. In production only log
-// the findings: one job with bad data, such as a signal of a wrong type, is a finding for any release.
+// Rehearse tries the handlers on all open jobs, and yields each job that they could not continue. Call it after Kind.Handle. It changes
+// no job, and works while other instances run them. In a test on a restored backup, fail on any finding. In production only log the
+// findings: one job with bad data, such as a signal of a wrong type, must not keep your program from starting.
 //
-// Rehearse checks the kind and the arguments of each job. It replays a workflow that has saved calls, with a cancelled context, up to the
-// last saved call, which then returns an error. No step's function is called, but the code between the calls runs, as in any replay. The
-// replay finds saved values that do not fit, and a new or renamed call that comes before saved ones. It has these limits:
+// Rehearse checks the kind and the arguments of each job. It also replays each workflow, with a cancelled context, and stops it with an
+// error at its last saved call. No step's function is called, but the code between the calls runs, as in any replay. The replay finds
+// saved values that do not fit, and a new or renamed call that comes before saved ones. It has these limits:
 //   - A new call on another goroutine is no finding.
 //   - A handler that gives up because its context has ended is no finding, but is logged.
 //   - If an earlier Runnel has saved a job's steps without events in its timeline, a step inside another step is reported as missed.
 //
 // Last, Rehearse checks the kind and the arguments of each undo that has yet to run. An undo that does not fit is only logged if its job
-// is dead or has ended, or if the undo's kind belongs to another program. A kind belongs to another program in two cases:
-//   - A running worker handles that kind, but not the kind of the job.
-//   - A replay still passes that kind to Undo, and the release that first saved the undo is not known to have had a handler for it.
+// is dead or has ended, or if another program seems to handle its kind. That is assumed if a running worker handles that kind but not the
+// job's. It is also assumed if the workflow still passes that kind to Undo, and is not known to have had a handler for it.
 //
 // It yields an error for what it cannot read, and continues. Errors: those of stream.Jobs.
 func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {

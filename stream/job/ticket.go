@@ -26,8 +26,8 @@ func (t Ticket) Wait(ctx context.Context) error {
 	return err
 }
 
-// Result waits as Ticket.Wait does, and returns the result of the job's Finish. Further errors: ErrWrongType, also if the job has left no
-// result and R cannot be nil; stream.ErrUnknownJob also if the queue remembers only the job's id, for its DedupWindow.
+// Result waits as Ticket.Wait does, and returns the result of the job's Finish. It returns ErrWrongType if the result does not fit R, or
+// if there is none and R cannot be nil. It returns stream.ErrUnknownJob once the job has left the history, even within DedupWindow.
 func Result[R any](ctx context.Context, t Ticket) (R, error) {
 	if t.Queue == nil {
 		var zero R

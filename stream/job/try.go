@@ -20,8 +20,8 @@ import (
 
 // Retry says how often a step is tried. A field that is zero has the value of the job's Kind, or else of its queue.
 type Retry struct {
-	// MaxAttempts is how many calls of the step's function may fail; negative: no limit. A call that is ended by a crash or by
-	// DrainTimeout is counted only if it was the last one allowed. With 1, the function is called at most once.
+	// MaxAttempts is how many calls of the step's function may fail; negative: no limit. A call that a crash or DrainTimeout ends counts
+	// only if it was the last one allowed. So with 1, the function is called at most once.
 	MaxAttempts int
 	// Timeout limits the context of one call. That context also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
 	Timeout time.Duration
@@ -30,9 +30,10 @@ type Retry struct {
 	// RunToEnd lets a call that has begun ignore a cancel until it returns. By default the step that follows an Undo ignores a cancel for
 	// QueueConfig.DrainTimeout, and any other step sees it at once. Set RunToEnd if a step with an Undo can take longer than that.
 	//
-	// A cancel here is that of the job, its NotAfter, or the handler's own cancel of ctx, as in an errgroup. While a call ignores it, the
-	// undos wait, though Cancel and Wait do not. Progress and the steps inside the call still work, but a cancelled job does not save them.
-	// The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is lost.
+	// Such a call ignores a cancel of the job, its NotAfter, and the handler's own cancel of ctx, as in an errgroup. The job's undos wait
+	// for the call, but Cancel and Wait return without it. Progress and the steps inside the call still work, but a cancelled job does
+	// not save them. The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is
+	// lost.
 	RunToEnd bool
 }
 
@@ -68,16 +69,16 @@ func (e *StepError) Error() string {
 //
 // Only the text of the error is saved. So if the handler needs an answer, such as a declined payment, return it as a value.
 //
-// A handler that returns the *StepError is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler had
-// continued, on any goroutine, to another call or to Finish. stream.Jobs.RetryStep gives the step new attempts even then.
+// If the handler returns the *StepError, the job is dead at once. stream.Jobs.RunNow then gives the step new attempts, unless the handler
+// went on to another call or to Finish after the failure. In that case, use stream.Jobs.RetryStep.
 //
-// fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. It is not called after ctx has
-// ended, but its value is saved even then, unless the job has been cancelled, replaced or given back. If the handler itself cancels
-// ctx, as an errgroup does, the step has failed for good. fn may call Try, but none of the other calls.
+// fn may run again if a crash comes before its value is saved, so pass Token on to what it calls. Try does not call fn after ctx has
+// ended. If ctx ends while fn runs, its value is still saved, unless the job has been cancelled, replaced or given back to the queue. If
+// the handler itself cancels ctx, as an errgroup does, the step has failed for good. fn may call Try, but none of the other calls.
 //
 // The returned value is decoded from its saved JSON, which may have at most 1 MiB. T may gain fields, which are zero in old jobs. If it
-// lacks a field that is stored and not zero, the attempt fails with ErrWrongType. For such a change, give T an UnmarshalJSON method,
-// which then decides alone. If a MarshalJSON method returns stream.RetryAfter, Try waits and encodes again, without calling fn again.
+// lacks a field that is stored and not zero, the attempt fails with ErrWrongType. To remove or rename a field, give T an UnmarshalJSON
+// method.
 func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
 	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {

@@ -11,19 +11,20 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Undo durably registers the jobs that reverse the next step. If the handler's job is cancelled or replaced, the queue enqueues the
-// records of all its calls of Undo exactly once: those of the last call first, and each after the one before has succeeded. They begin
-// when the handler and the cancelled children have ended. The next job of the id, and a parent, wait for the last.
+// Undo durably registers the jobs that reverse the next step. If the job is cancelled or replaced, the queue enqueues each of its undos
+// once, after the handler and the cancelled children have ended. The undos of the last call go first, and each waits until the one before
+// has succeeded. The job's parent and the next job with its id wait for them all.
 //
 // Call Undo before the step, since a crash may come between the step's effect and its note. So the undos also run if the step has failed
-// or never run. Put the step's Token into their records, by which they find the effect if there is one. The step sees a cancel only after
+// or never run. Put the step's Token into their records, so that they can find its effect. The step sees a cancel only after
 // QueueConfig.DrainTimeout; see Retry.RunToEnd. A timeout or a crash can still cut it short, so the service that it calls must refuse a
 // token that it has undone.
 //
 //   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed. A child that succeeds hands its undos to
 //     its parent, or runs them if the parent has been cancelled meanwhile.
-//   - An undo is late if a later job of its workflow's id has not waited for it. It then runs only if its record has a token and, outside
-//     that, does not contain the id. Any other is held for an operator; see stream.QueueConfig.HoldLateUndos.
+//   - An undo is late if a later job with its workflow's id has not waited for it, so it could reverse that job's work. A late undo runs
+//     only if its record contains a token, and does not otherwise contain the id. Any other is held for an operator; see
+//     stream.QueueConfig.HoldLateUndos.
 //   - A dead undo, or one that its topic refuses, is logged and blocks the remaining undos. Run it again or cancel it.
 //
 // The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only the records of the first

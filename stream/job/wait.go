@@ -57,9 +57,8 @@ func (c *call) after(d time.Duration) time.Time {
 // Sleep returns nil once d has passed since the job first got here, by Options.WallClock. Until then it returns an error
 // that suspends the job, which then uses no worker, no attempt and no slot of its key. Jobs.RunNow does not shorten it.
 //
-// Setting the wall clock back does not lengthen a step's backoff. Sleep and the timeouts of Await and Receive end at a time of the
-// wall clock. So a jump forward ends them early, and one that begins under a wrong clock is off by as much. On a device that boots in
-// 1970, call Run after NTP.
+// Sleep and the timeouts of Await and Receive end at a time of the wall clock, so they end early if that clock jumps forward. On a device
+// that boots in 1970, call Run only after the clock is set.
 func Sleep(ctx context.Context, name string, d time.Duration) (err error) {
 	c, note, err := beginWait(ctx, callnote.Sleep, name)
 	if err != nil {
