@@ -36,7 +36,7 @@ exercised=(
   internal/tool/move/tests 'internal/tool/move'
   internal/tool/perf 'internal/tool/perf/... internal/tool/chart internal/tool/host internal/tool/stats'
   internal/test/small 'stream/inspect internal/base/callctx internal/test/memstore internal/test/realkafka examples/device/turnstile
-    examples/relay/... internal/bound'
+    examples/relay/... examples/webhooks/... internal/bound'
   stream/streamtest "$processors stream stream/job internal/test/history stream/wire internal/intercept internal/witness internal/torture/..."
   internal/torture 'internal/torture/...'
   stream/web 'internal/tool/pages'

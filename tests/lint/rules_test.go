@@ -143,7 +143,7 @@ func processorParts(names ...string) (paths []string) {
 
 // sameLayer are the imports between packages on one layer.
 var sameLayer = map[string][]string{
-	"internal/test/small":      {"examples/device/turnstile", "examples/relay/spool"},
+	"internal/test/small":      {"examples/device/turnstile", "examples/relay/spool", "examples/webhooks/hooks"},
 	"internal/base/chans":      {"internal/kafka"},
 	"internal/base/clockguard": {"internal/kafka"},
 	"internal/base/object":     {"internal/kafka"},
