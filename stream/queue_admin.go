@@ -283,7 +283,7 @@ func (a admin) explainQueuePartition(q *queue.Stats, d stats.Partition) string {
 		say(caughtUp)
 	}
 
-	say("%d ready, %d in work, %d waiting%s, %d dead", s.Ready, s.InWork, s.Waiting, until(s.WaitingUntil, s.Waiting),
+	say("%d ready, %d in work, %d retrying%s, %d dead", s.Ready, s.InWork, s.Waiting, until(s.WaitingUntil, s.Waiting),
 		s.Dead)
 	if d.CopyErr != nil {
 		say("dead-letter copies missing: %d, retrying after: %v", d.CopiesOwed, d.CopyErr)

@@ -301,7 +301,7 @@ func parseFieldFlag(s string) ([]byte, error) {
 func queuesPause(a *app) *cobra.Command {
 	return pauseCommand(a, "pause", true, `Start no further job of a queue until it is resumed
 
-Running jobs finish. The pause lasts over restarts.`)
+Jobs in work finish. The pause lasts over restarts.`)
 }
 
 func queuesResume(a *app) *cobra.Command {

@@ -72,7 +72,7 @@ runnel queues cancel-job ./data --group orders --id order-17 --skip-undos`)
 
 func queuesRewind(a *app) *cobra.Command {
 	req := &ops.RepairRequest{Action: ops.ActionRewind}
-	c := jobRepairCommand(a, req, "rewind", "runs again", `Run a waiting or dead workflow again from a step
+	c := jobRepairCommand(a, req, "rewind", "runs again", `Run a workflow again from a step, unless it is in work or finished
 
 That step and all later ones get new tokens, so their effects happen again. --dry-run lists them.
 It fails if that would drop children, a received message, an Undo or a step that an Undo precedes.`,

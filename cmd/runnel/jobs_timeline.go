@@ -94,7 +94,7 @@ func printTree(t *table, indent string, tree ops.Tree) (err error) {
 func printBranch(t *table, role string, b ops.Branch) error {
 	end := valueCell([]byte(cmp.Or(b.Error, b.Value)))
 	if b.Job == nil {
-		return t.row(nil, role, b.State, "", "", "", "", end)
+		return t.row(nil, role, b.Word(), "", "", "", "", end)
 	}
-	return t.row(nil, role, b.State, idCell(b.Job.ID), b.Job.Topic, b.Job.Partition, b.Job.Offset, end)
+	return t.row(nil, role, b.Word(), idCell(b.Job.ID), b.Job.Topic, b.Job.Partition, b.Job.Offset, end)
 }

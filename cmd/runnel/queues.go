@@ -35,7 +35,7 @@ Of a share group on Kafka, all unfinished jobs count as ready.`,
 		"runnel queues ./data",
 		func(dir string) error {
 			table := a.out.table("QUEUE", "OPEN", "PAUSED", "READY", "SCHEDULED", "HELD", "IN-WORK", "OVERRUNNING",
-				"WAITING", "DEAD", "OLDEST", "TOPICS", "OPENED-BY")
+				"RETRYING", "DEAD", "OLDEST", "TOPICS", "OPENED-BY")
 			return list(a, dir, ops.ListQueues, req, "queues", func(q ops.Queue) error {
 				if q.IsShareGroup {
 					return table.row(jsonShareGroup{Queue: q}, q.Group, q.OpenJobs(), "", q.Ready, "", "", "", "", "", "",
@@ -147,7 +147,7 @@ func (a *app) printQueue(q ops.Queue) error {
 	line("held", q.Held)
 	line("in work", q.InWork)
 	line("overrunning", q.Overrunning)
-	line("waiting", q.Waiting)
+	line("retrying", q.Waiting)
 	line("dead", q.Dead)
 	line("oldest", notation.FormatAge(q.OldestMillis))
 

@@ -229,7 +229,7 @@ func (h *history) checkJobs() {
 	open := want.Ready + want.InWork + want.Retrying
 	explained := h.output("queues explain $DIR")
 	inExplanation := func(state string) int64 { return h.sumOf(`(\d+) `+state, explained) }
-	kit.Eq(t, explained, jobCounts{inExplanation("ready"), inExplanation("in work"), inExplanation("waiting"), inExplanation("dead")}, want)
+	kit.Eq(t, explained, jobCounts{inExplanation("ready"), inExplanation("in work"), inExplanation("retrying"), inExplanation("dead")}, want)
 	kit.Eq(t, explained, inExplanation("open"), 0)
 	kit.Eq(t, "the column OPEN", h.sumOf(`^QUEUE +OPEN .*\nmail +(\d+)`, h.output("queues $DIR")), open)
 	kit.Eq(t, "the line open", h.sumOf(`\n +open +(\d+)`, h.output("queues describe $DIR")), open)

@@ -12,7 +12,7 @@ import (
 
 // Opening is what package job asks of NewQueue beyond the configuration. Share groups ignore it.
 type Opening struct {
-	// PrefersFullQueue asks a cluster's client for a full queue if it has a Backend, whatever its options say.
+	// PrefersFullQueue asks a cluster's client for a queue with a keeper if it has a Backend, whatever its options say.
 	PrefersFullQueue bool
 	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
 	DefersSettings bool

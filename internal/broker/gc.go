@@ -22,7 +22,7 @@ import (
 //
 // To make the answers durable, the cleaner flushes the queues and syncs the GC watermark. That sync covers the groups' commits too.
 // Gaps are normal below the watermark, so a queue reports no lost jobs there. The cleaner point does not move, since queues would then
-// read all their waiting jobs again.
+// read all their open jobs again.
 
 const (
 	// quietAfter is how long a partition's end and its slowest reader must stay unchanged before the partition counts as quiet.

@@ -3,7 +3,7 @@
 // Such a topic needs a few settings, and is only faster or smaller with others. A cluster's policy may refuse those others, and the
 // program may lack the right to change them. Neither keeps a feature from starting.
 //
-// On a cluster the requests are sent by Cluster.CreateOwnTopic. The topics that exist only there, those of full queues and of
+// On a cluster the requests are sent by Cluster.CreateOwnTopic. The topics that exist only there, those of keepers and of
 // sequences, go to that method directly.
 package owntopic
 

@@ -154,7 +154,7 @@ func (g *groupReport) explainQueue(tp stream.TopicPartition) (text string) {
 		text += fmt.Sprintf("%d of this client's handlers have run longer than MaxRunTime; ", s.Overrunning)
 	}
 	return text + fmt.Sprintf(
-		"up to %d records are unfinished, the oldest for %v; this client has %d in work, %d waiting",
+		"up to %d records are unfinished, the oldest for %v; this client has %d in work, %d retrying",
 		g.Lag[tp].Records, s.Oldest.Round(time.Millisecond), s.InWork, s.Waiting)
 }
 

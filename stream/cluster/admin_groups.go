@@ -26,7 +26,7 @@ type groupDescription struct {
 	ownership    map[string]ownership // by member id; only of a consumer group
 	protocolType string               // of a classic group; "" if it has never had members
 	subscribes   bool                 // consumers have been its members, as opposed to using Assign
-	isElection   bool                 // of a full queue on Kafka
+	isElection   bool                 // of a queue with a keeper on Kafka
 	offers       [][]byte             // of the members of an election
 	chosen       *stream.MemberInfo   // the keeper, among the members of an election; nil during a rebalance
 }

@@ -31,7 +31,7 @@ import (
 //
 // Connect accepts brokers of any version. If a later call needs a request that the broker does not support, that call returns
 // stream.ErrUnsupported. With Options.FullQueues, Connect itself returns stream.ErrUnsupported if the server is a Runnel whose
-// release has no full queues.
+// release cannot be a keeper.
 //
 // Errors: stream.ErrInvalidConfig, ErrAccessDenied, and network errors.
 func Connect(ctx context.Context, seeds []string, o *Options) (stream.Client, error) {

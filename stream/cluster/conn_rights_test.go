@@ -87,7 +87,7 @@ var tasks = []task{
 			kit.Check(r, r.Admin().SetOffsets(r.ctx, r.name+".from", stream.Offsets{tp(r.name, 0): {}}))
 		},
 		do: func(r rightsRun) error { return r.work(stream.QueueConfig{FromGroup: r.name + ".from"}) }},
-	{name: "full queue", fullQueues: true, do: rightsRun.finishAndReject,
+	{name: "queue with a keeper", fullQueues: true, do: rightsRun.finishAndReject,
 		prepare: func(r rightsRun) {
 			create(r.T, r.Client, r.name+".out", 1)
 			create(r.T, r.Client, r.name+".dead", 1)

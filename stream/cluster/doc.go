@@ -23,10 +23,9 @@
 //
 //   - A Runnel server, or "a Runnel", is an engine that serves Kafka's protocol through package wire, as "runnel serve" does.
 //   - An instance is one running copy of your program.
-//   - A full queue is a queue that a client opens with Options.FullQueues, or with job.Open on a Runnel server.
-//     It has all the features of an engine's queue, such as
-//     ids, due times, keys and workflows. The term does not mean that the queue has no room.
-//   - The keeper is the process that runs a full queue for workers in other processes. It is the Runnel server or, on Kafka, the
+//   - A queue with a keeper is one that a client opens with Options.FullQueues, or with job.Open on a Runnel server. It has all the
+//     features of an engine's queue, such as ids, due times, keys and workflows.
+//   - The keeper is the process that runs such a queue for workers in other processes. It is the Runnel server or, on Kafka, the
 //     instance that the queue's instances have elected.
 //
 // # What franz-go does
@@ -137,7 +136,7 @@
 // offset with the epoch -1. If the group has such a mismatched offset and epoch stored anyway, its consumer goes back once, and
 // reads again from the end of that epoch.
 //
-// # Edge cases of full queues
+// # Edge cases of queues with a keeper
 //
 //   - During an outage, produced records wait until their DeliveryTimeout. While the keeper is unreachable, the calls of a running
 //     job give up when the job's lease ends. Run and Wait keep waiting, but Wait can find a job that has ended in the meantime only
@@ -167,8 +166,8 @@
 //     queue's topics or its group.
 //   - Without KeepFinished, a finished job soon loses its record. Get and Wait then return the job without the record.
 //   - A new topic or partition can take MetadataMaxAge to be noticed.
-//   - A full queue cannot have the name of an existing share group. To switch from a share group, drain it, and give the full queue
-//     a new name and a new topic.
+//   - A queue with a keeper cannot have the name of an existing share group. To switch from a share group, drain it, and give the
+//     queue a new name and a new topic.
 //
 // # Takeovers on Kafka
 //

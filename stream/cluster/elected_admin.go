@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// electedAdmin extends fullAdmin for Kafka, which sees a full queue only as a group and three topics.
+// electedAdmin extends fullAdmin for Kafka, which sees a queue with a keeper only as a group and three topics.
 type electedAdmin struct {
 	fullAdmin
 	queues *elected.Queues

@@ -14,7 +14,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// The group of a full queue has a protocol of its own, so that no consumer can join it. Only the chosen member gets an assignment.
+// The group of an election has a protocol of its own, so that no consumer can join it. Only the chosen member gets an assignment.
 const (
 	electionProtocolType = "runnel-queue"
 	electionProtocol     = "keeper"

@@ -97,10 +97,10 @@ func (a admin) PreferFullQueues(ctx context.Context) error {
 	return nil
 }
 
-// hasFullQueues reports whether the client may use what only full queues have, such as ids and DeleteFinished.
+// hasFullQueues reports whether the client may use what only queues with a keeper have, such as ids and DeleteFinished.
 func (c *clusterClient) hasFullQueues() bool { return c.options.FullQueues || c.keeper.Load() != nil }
 
-// refuseOlderRunnel returns an error if the server is a Runnel of a release without full queues. The client must not treat that
+// refuseOlderRunnel returns an error if the server is a Runnel that is too old to be a keeper. The client must not treat that
 // server as Kafka: after the server's upgrade, each queue would start over.
 func (c *clusterClient) refuseOlderRunnel(ctx context.Context) error {
 	isRunnel, err := c.conn.isRunnel(ctx)

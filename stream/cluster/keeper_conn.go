@@ -28,7 +28,7 @@ const (
 	callBuffer     = 64 << 10
 )
 
-// keeperConn is a connection to a Runnel that carries the calls of full queues. It implements keeper.Carrier. It does not use
+// keeperConn is a connection to a Runnel that carries the calls to the keeper. It implements keeper.Carrier. It does not use
 // franz-go, which sends only Kafka's requests and expects their responses in order. One goroutine writes, and one reads.
 type keeperConn struct {
 	*keeper.Caller

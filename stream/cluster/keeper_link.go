@@ -249,7 +249,7 @@ func (k *keeperConn) exchange(req kmsg.Request, resp kmsg.Response) error {
 	return resp.ReadFrom(body)
 }
 
-var errNoQueueCalls = fmt.Errorf("%w: the server does not run full queues", kafka.ErrUnsupported)
+var errNoQueueCalls = fmt.Errorf("%w: the server cannot be the keeper of a queue", kafka.ErrUnsupported)
 
 func (k *keeperConn) askVersion() error {
 	var resp kmsg.ApiVersionsResponse

@@ -81,14 +81,14 @@ func (c *clusterClient) knownOfQueue(name string, isMeasured bool) []string {
 	return knownOfAttempts
 }
 
-// isShareQueue reports whether the client has opened a queue as a share group. On a Runnel, it may have full queues too.
+// isShareQueue reports whether the client has opened a queue as a share group. On a Runnel, it may have queues with a keeper too.
 func (c *clusterClient) isShareQueue(name string) bool {
 	_, isShare := c.shareQueues.Load(name)
 	return isShare
 }
 
-// queuesToMeasure returns the queues whose backlog Metrics reads. It leaves out the full queues that the client has closed, since
-// the client might have to run such a queue to measure it.
+// queuesToMeasure returns the queues whose backlog Metrics reads. It leaves out the queues with a keeper that the client has closed,
+// since the client might have to run such a queue to measure it.
 func (c *clusterClient) queuesToMeasure() (names []string) {
 	for name := range c.counters().Queues {
 		if c.isShareQueue(name) {

@@ -17,7 +17,7 @@ import (
 // Monitor measures the queues of a cluster from outside, even while no worker is running, which is what an autoscaler needs. It is
 // never a candidate in the election of a keeper. It is a source for package prom, and is safe for concurrent use.
 //
-// A Monitor normally asks the keeper. While a full queue on Kafka has no keeper, the client builds its own copy of the queue: it
+// A Monitor normally asks the keeper. While no instance on Kafka is the keeper, the client builds its own copy of the queue: it
 // reads the queue's state and keeps reading the queue's topics, but does not write to them. That requires the right Read on those
 // topics, and as much room in Options.CacheDir as a keeper needs. The client removes the copy when the queue has a keeper again, or
 // ten minutes after the last call.
@@ -55,7 +55,7 @@ const monitorTimeout = 5 * time.Second
 // Metrics measures the queues, and returns within 5 s. It sets only the fields At, Queues and Err. WritePrometheus leaves out all that is
 // not known.
 //
-//   - A full queue has QueueStats, OldestReady, Paused and Clients, but no counters.
+//   - A queue with a keeper has QueueStats, OldestReady, Paused and Clients, but no counters.
 //   - A share group has only Clients, Oldest and Ready. Ready counts all its unfinished jobs.
 //
 // A queue that cannot be measured in time has no entry, and Err says why. Err is also set if a queue's figures are too low, because

@@ -108,7 +108,7 @@ type MoveInfo struct {
 //     job gets the key of a moved job only if it has both that job's original offset and its timestamp.
 //   - If the target is a Runnel, the consumers of the target's own engine see the header runnel.origin.
 //
-// # Edge cases of full queues
+// # Edge cases of queues with a keeper
 //
 //   - A retrying job is due at the same wall-clock time as before, and a remembered id lasts for the rest of its DedupWindow.
 //   - A job that a worker in another process was running stays in work for one Lease, and keeps the slot of its key.

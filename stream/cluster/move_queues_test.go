@@ -207,7 +207,7 @@ func TestMoveFullQueueRefusals(t *testing.T) {
 
 // fullMoveTask has the rights of a switch that replaces the queue of an earlier one.
 var fullMoveTask = task{
-	name: "move with full queues", fullQueues: true,
+	name: "move with FullQueues", fullQueues: true,
 	prepare: func(r rightsRun) {
 		kit.Check(r, errors.Join(r.moveFullQueue(), r.Admin().DeleteTopic(r.ctx, r.name+".new")))
 	},

@@ -38,7 +38,7 @@ type Options struct {
 	// SASL authenticates every connection (sasl.mechanism). Default: no authentication.
 	SASL SASL
 
-	// FullQueues makes the client open full queues in place of Kafka's share groups. A full queue has all the features of an
+	// FullQueues makes the client open queues with a keeper in place of Kafka's share groups. They have all the features of an
 	// engine's queue: due times, ids, PerKey, results, workflows and stream.JobsOf. The settings of a QueueConfig apply to
 	// all instances.
 	//
@@ -49,7 +49,7 @@ type Options struct {
 	// later, the instances that have a queue open elect one of themselves as the keeper, which stores the queue's state in the
 	// topics _runnel.<queue>.*.
 	FullQueues bool
-	// CacheDir is the directory in which an instance keeps a local copy of a full queue's jobs while it is that queue's keeper on
+	// CacheDir is the directory in which an instance keeps a local copy of a queue's jobs while it is that queue's keeper on
 	// Kafka. The copy is removed afterwards, and it is safe to lose it at any time. Processes can share the directory. Default:
 	// os.TempDir.
 	//

@@ -105,8 +105,8 @@ type lease struct {
 	err               error
 }
 
-// NewQueue opens a full queue if Options.FullQueues is set, and for package job on a Runnel. Otherwise it stores the settings with the
-// share group, and joins the group.
+// NewQueue opens a queue with a keeper if Options.FullQueues is set, and for package job on a Runnel. Otherwise it stores the settings
+// with the share group, and joins the group.
 func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	open := c.newShareQueue

@@ -79,7 +79,7 @@ func (f *farQueue) connect(t *testing.T, o cluster.Options) stream.Client {
 	return c
 }
 
-// instance connects with full queues, and treats the cluster as Kafka.
+// instance connects with FullQueues, and treats the cluster as Kafka.
 func (f *farQueue) instance(t *testing.T, dial dialFunc) stream.Client {
 	o := cluster.Options{FullQueues: true, Dial: dial, CacheDir: "/cache"}
 	elected.Tuning{FS: vfs.NewMemory(), RewriteBytes: f.rewriteBytes}.Apply(&o)

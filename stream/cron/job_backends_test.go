@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(backendtest.Main{M: m}.Run()) }
 
-// withEachBackend is withRig wherever a full queue can run. The rig has no engine.
+// withEachBackend is withRig wherever a queue has all features. The rig has no engine.
 func withEachBackend(t *testing.T, fn func(r *rig)) {
 	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
 		synctest.Test(t, func(t *testing.T) {

@@ -111,7 +111,7 @@ func TestTickOfAKind(t *testing.T) {
 		time.Sleep(110 * time.Second)
 		k.requireAttempts("ann key=ann plan=gold #1", "ann key=ann plan=gold #2")
 	}
-	t.Run("full queues", func(t *testing.T) { withBothOn(t, withEachBackend, scenario) })
+	t.Run("each backend", func(t *testing.T) { withBothOn(t, withEachBackend, scenario) })
 	t.Run("share groups", func(t *testing.T) { withBothOn(t, withShareGroups, scenario) })
 }
 

@@ -13,7 +13,7 @@ import (
 
 // probe finds the backend behind a client, however that is wrapped.
 type probe struct {
-	found atomic.Pointer[backend.Finder] // nil until a producer has been opened, and on a cluster without full queues
+	found atomic.Pointer[backend.Finder] // nil until a producer has been opened, and on a cluster without FullQueues
 }
 
 // newProducer opens a producer, and notes which backend has answered.

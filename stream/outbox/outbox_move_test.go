@@ -99,7 +99,7 @@ func TestOnceAfterAMove(t *testing.T) {
 	}
 }
 
-// connectToCluster returns the client of a new server. With full queues, it takes that for Kafka.
+// connectToCluster returns the client of a new server. With FullQueues, it takes that for Kafka.
 func connectToCluster(t *testing.T, fullQueues bool) stream.Client {
 	b := streamtest.Kafka(t)
 	o := cluster.Options{Dial: b.Dial, FullQueues: fullQueues, Logger: slog.New(slog.DiscardHandler)}

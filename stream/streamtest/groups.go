@@ -231,7 +231,7 @@ func (w groupWatch) checkQueue(ctx context.Context, tps []stream.TopicPartition)
 		}
 		switch s := g.Queue.Partitions[tp]; {
 		case s.Ready+s.InWork+s.Waiting+s.Held > 0:
-			err = errors.Join(err, fmt.Errorf("%s: %d ready, %d in work, %d waiting, %d held",
+			err = errors.Join(err, fmt.Errorf("%s: %d ready, %d in work, %d retrying, %d held",
 				tp, s.Ready, s.InWork, s.Waiting, s.Held))
 		case s.Scheduled > 0 && !s.NextDue.IsZero() && !s.NextDue.After(now): // the queue has not noticed yet
 			err = errors.Join(err, fmt.Errorf("%s: a scheduled job is due", tp))

@@ -87,7 +87,7 @@ func TestWaitCaughtUpWithHeldJobs(t *testing.T) {
 			}
 			return nil
 		})
-		f.isBehind("0 ready, 0 in work, 1 waiting, 1 held")
+		f.isBehind("0 ready, 0 in work, 1 retrying, 1 held")
 		kit.Must(f.eng.Jobs("q").Cancel(f.ctx, stream.JobFilter{ID: "1"}))(f)
 		streamtest.WaitCaughtUp(f, f.eng, "q")
 		kit.Eq(f, "accepted", f.eng.Metrics().Queues["q"].Accepted, 1)

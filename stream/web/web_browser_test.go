@@ -246,7 +246,7 @@ func changesJobs(s *scene) {
 	s.produce(mailJob("joe"))
 	s.see("#states a", "Ready 1")
 	s.follow("a", "Resume")
-	s.see("form", "1 waiting job")
+	s.see("form", "This lets 1 job start again")
 	kit.Eq(s.t, "jobs that ran in the pause", len(handled), 0)
 	s.follow("form button", "Resume the queue")
 	kit.Eq(s.t, "the job after the pause", kit.Receive(s.t, hangLimit, "a job", handled), "joe")

@@ -64,10 +64,10 @@ func TestWorkflowAndHistory(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		runAlbum(t, eng, 60, "x")
 		h := localPage(eng, &web.Options{AllowChanges: true})
-		shows(t, get(t, h, "?queue=q&state=scheduled"), ">waiting<", ">album<", ">photo<", albumPage)
+		shows(t, get(t, h, "?queue=q&state=scheduled"), ">scheduled<", ">album<", ">photo<", albumPage)
 
 		page := get(t, h, albumPage)
-		shows(t, page, ">waiting<", "title x", ">charge<", "receipt x", ">60 children<", ">approval<", "yes x", "half x",
+		shows(t, page, ">scheduled<", "title x", ">charge<", "receipt x", ">60 children<", ">approval<", "yes x", "half x",
 			"blurred", `"3 x"`, "and 10 more")
 		kit.Eq(t, "places with the progress", strings.Count(page, "half x"), 1)
 		kit.Eq(t, "children on a page", len(find(childNames, page)), 50)

@@ -70,7 +70,7 @@ type conn struct {
 	acker      acker
 	fetcher    fetcher
 	holder     holder
-	queueCalls *queueCalls // nil until the connection's first call of a full queue
+	queueCalls *queueCalls // nil until the connection's first call to the keeper
 
 	refused map[*broker.Partition]refusedBatch // see checkAfterRefusal and placeOf
 

@@ -37,7 +37,7 @@ const maxUnwritten = 256
 
 var errMixedRequests = errors.New("the connection carries the calls of queues, and nothing else")
 
-// queueCall handles a request with keeper.APIKey, which is Runnel's own and carries the calls of full queues.
+// queueCall handles a request with keeper.APIKey, which is Runnel's own and carries the calls to the keeper.
 func (c *conn) queueCall(h header, body []byte) error {
 	if len(body) == 0 {
 		return errors.New("not supported")

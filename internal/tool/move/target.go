@@ -91,7 +91,7 @@ type Target interface {
 	SetQueueStart(ctx context.Context, queue string, o stream.Offsets) error
 	// CheckImport returns the errors of Import that it can foresee, and reports whether the cluster has the queue.
 	CheckImport(ctx context.Context, queue string) (exists bool, err error)
-	// Import creates a full queue, or replaces a full queue that is not open, atomically. fill writes the queue's state to an empty
+	// Import creates a queue with a keeper, or replaces one that is not open, atomically. fill writes the queue's state to an empty
 	// store. Afterwards the queue's jobs do not depend on the records in its topics.
 	Import(ctx context.Context, queue string, fill func(dst *meta.Store) error) error
 	Close()

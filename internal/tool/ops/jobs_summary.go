@@ -120,7 +120,7 @@ func (s summarizer) running(job *tracedJob) Sentence {
 	if attempt := job.last(jobtable.EventAttempt, jobtable.OutcomeRunning); attempt != nil {
 		return say(fmt.Sprintf("is running attempt %d, begun%s", attempt.Count, s.when(&attempt.Time)))
 	}
-	return say("is running")
+	return say("is in work")
 }
 
 // lastError returns the error of the step that the job is going to retry, or else the error of the job's last attempt.

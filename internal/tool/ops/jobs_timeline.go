@@ -40,7 +40,7 @@ type Tree struct {
 type Branch struct {
 	Name  Text    `json:"name,omitzero"`
 	Job   *JobRef `json:"job,omitzero"` // nil: the queue does not have it
-	State string  `json:"state"`        // a user's word
+	State string  `json:"state"`        // as scripts read it; Word has the label
 	Error Text    `json:"error,omitzero"`
 	Value Text    `json:"value,omitzero"`
 	Tree
@@ -159,7 +159,7 @@ func (r *relatives) branchOf(e *Event, job *tracedJob) Branch {
 	}
 	// The job's state is more exact than the event, which says only that the job has not ended, or has its state from when the
 	// timeline was stored.
-	branch.State = job.Word()
+	branch.State = job.branchState()
 	if job.State == stream.JobRetrying {
 		branch.Error = job.lastError()
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
@@ -14,16 +15,8 @@ import (
 
 // This file has the words that the page and the command's text use for jobs. JSON and flags keep the names of package stream.
 
-// StateWord returns the label that users see for a state. A scheduled job has the label "waiting".
-func StateWord(state stream.JobState) string {
-	switch state {
-	case stream.JobScheduled:
-		return "waiting"
-	case stream.JobInWork:
-		return "running"
-	}
-	return state.String()
-}
+// StateWord returns the label that users see for a state: its name, with a space for a hyphen.
+func StateWord(state stream.JobState) string { return strings.ReplaceAll(state.String(), "-", " ") }
 
 // OutcomeWord returns the label that users see for an outcome.
 func OutcomeWord(outcome stream.JobOutcome) string {
@@ -42,6 +35,30 @@ func (j *Job) Word() string {
 		return OutcomeWord(j.Outcome)
 	}
 	return StateWord(j.State)
+}
+
+// branchState returns the job's value for Branch.State.
+func (j *Job) branchState() string {
+	switch j.State {
+	case stream.JobScheduled:
+		return jobtable.OutcomeWaiting
+	case stream.JobInWork:
+		return jobtable.OutcomeRunning
+	}
+	return j.Word()
+}
+
+// Word returns the label for the state of a child or an undo.
+func (b *Branch) Word() string {
+	switch {
+	case b.State == jobtable.OutcomeRunning:
+		return StateWord(stream.JobInWork)
+	case b.State != jobtable.OutcomeWaiting || b.Job == nil:
+		return b.State
+	case b.Job.ID == "" && b.Job.Kind == "": // the job may not have been read, and its event says only that it has not ended
+		return "open"
+	}
+	return StateWord(stream.JobScheduled)
 }
 
 // stepFailure matches the error that job.Try returns to make its job wait for the step's next attempt.

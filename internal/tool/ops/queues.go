@@ -35,7 +35,7 @@ type Queue struct {
 
 	// IsShareGroup says that all unfinished jobs count as ready, and that the other counts are not known.
 	IsShareGroup bool    `json:"share_group,omitzero"`
-	Keeper       *Keeper `json:"keeper,omitzero"` // nil unless it is a full queue of a cluster
+	Keeper       *Keeper `json:"keeper,omitzero"` // nil unless it is a queue with a keeper
 }
 
 // QueueClient is a worker in another process or a Kafka client that works on a queue; see stream.QueueClient.

@@ -230,7 +230,7 @@ func prepareRun(ctx context.Context, b backendClient, req OneSchedule, o Observe
 		run.Effects = append(run.Effects, "The job is a copy of the last one, since cron.Run does not store its record.")
 	}
 	if len(r.queues) == 0 && b.cluster != nil {
-		run.Effects = append(run.Effects, "No full queue reads that topic.")
+		run.Effects = append(run.Effects, "No queue with a keeper reads that topic.")
 	} else if len(r.queues) == 0 {
 		run.Effects = append(run.Effects, "No queue reads that topic.")
 	}

@@ -120,13 +120,13 @@ func (v *visit) confirmChange() error {
 
 func (v *visit) describePause(s *confirmScreen, pause bool) error {
 	q, err := v.loadQueue()
-	waiting := formatCount(int(q.Backlog()-q.InWork+q.Scheduled), "waiting job")
+	notInWork := formatCount(int(q.Backlog()-q.InWork+q.Scheduled), "job")
 	s.Title = "Resume the queue"
-	s.Sequel = fmt.Sprintf("This lets %s start again, each once it is due.", waiting)
+	s.Sequel = fmt.Sprintf("This lets %s start again, each once it is due.", notInWork)
 	if pause {
 		s.Title = "Pause the queue"
-		s.Sequel = fmt.Sprintf("This holds back %s and all new ones, also over restarts. It lets %s finish.",
-			waiting, formatCount(int(q.InWork), "running job"))
+		s.Sequel = fmt.Sprintf("This holds back %s and all new ones, also over restarts. It lets %s in work finish.",
+			notInWork, formatCount(int(q.InWork), "job"))
 	}
 	if q.Paused == pause {
 		s.IsPointless = true
@@ -213,7 +213,7 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	return nil
 }
 
-// formatStates returns a text such as "5 waiting and 1 dead".
+// formatStates returns a text such as "5 scheduled and 1 dead".
 func formatStates(jobs map[stream.JobState]int) string {
 	var counts []string
 	for _, j := range jobStates {

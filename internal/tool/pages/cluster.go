@@ -44,7 +44,8 @@ func (v *visit) showCluster(overview *overviewScreen) error {
 	s.Charts = []chart{newChart("Backlog of queues", "jobs", h.levels(func(s *sample) (int64, bool) { return s.queues.backlog, !s.isPartial }))}
 	if s.WithJobs > 0 {
 		s.Charts = append(s.Charts,
-			newChart("Finished in full queues", "jobs/s", h.rates(func(s *sample) (int64, bool) { return s.queues.accepted, !s.isPartial })))
+			newChart("Finished in queues with a keeper", "jobs/s",
+				h.rates(func(s *sample) (int64, bool) { return s.queues.accepted, !s.isPartial })))
 	}
 	return v.renderLive("cluster-overview", s)
 }

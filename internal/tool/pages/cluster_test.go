@@ -29,7 +29,7 @@ func TestScreensOfACluster(t *testing.T) {
 				withJobs(t, c)
 				time.Sleep(5 * time.Minute) // the rig's keeper is slow to notice that the worker has joined the group
 				s := pageOf(t, c, func(r *stream.Record) { r.Value = []byte("masked") })
-				s.sees("?", "All answer", "Dead jobs 1 in 1 full queue", "mail running")
+				s.sees("?", "All answer", "Dead jobs 1 in 1 queue with a keeper", "mail running")
 				s.sees("?queue=mail", keeper, "Workers")
 
 				job := jobAddress("mail", "jobs", 0, 0)
@@ -82,7 +82,7 @@ func TestScreensOfShareGroups(t *testing.T) {
 		defer c.Close()
 
 		s := pageOf(t, c, nil)
-		s.sees("?", "mail no workers", "Dead jobs – in 0 full queues")
+		s.sees("?", "mail no workers", "Dead jobs – in 0 queues with a keeper")
 		s.sees("?queue=mail", "This queue is a share group", "Unfinished")
 		s.sees("?list=schedules", "nightly")
 		s.sees("?schedule=nightly", "this leaves out mail")

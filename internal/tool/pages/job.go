@@ -225,7 +225,8 @@ func (v *visit) newNoteRow(job *ops.Job, word string, name ops.Text, value []byt
 
 // tones has the colour of each label for jobs and events. Other labels are plain.
 var tones = map[string]string{
-	"succeeded": "good", "finished": "good", "ended": "good", "running": "busy", "waiting": "busy", "retrying": "warning",
+	"succeeded": "good", "finished": "good", "ended": "good", "in work": "busy", "scheduled": "busy", "open": "busy",
+	"running": "busy", "waiting": "busy", "retrying": "warning",
 	"timed out": "warning", "interrupted": "warning", "unread": "warning", "failed": "bad", "dead": "bad",
 }
 

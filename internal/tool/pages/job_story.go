@@ -85,7 +85,7 @@ func (v *visit) newTree(queue string, from ops.Tree) tree {
 	for _, child := range from.Children {
 		b := branch{Tree: v.newTree(queue, child.Tree)}
 		b.Name = shortName(cmp.Or(child.Name, "descendant"))
-		b.Status = statusFor(child.State)
+		b.Status = statusFor(child.Word())
 		b.Error = shortError(string(child.Error))
 		if child.Value != "" && v.site.config.Hide == nil { // see newChildRow
 			b.preview = newPreview([]byte(child.Value))

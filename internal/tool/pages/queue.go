@@ -28,7 +28,7 @@ var jobStates = []struct {
 	empty string
 }{
 	{stream.JobReady, func(q ops.Queue) int64 { return q.Ready }, "No job waits for a worker."},
-	{stream.JobInWork, func(q ops.Queue) int64 { return q.InWork }, "No job is running."},
+	{stream.JobInWork, func(q ops.Queue) int64 { return q.InWork }, "No job is in work."},
 	{stream.JobScheduled, func(q ops.Queue) int64 { return q.Scheduled },
 		"No job waits for its time, a signal, a message or its children."},
 	{stream.JobHeld, func(q ops.Queue) int64 { return q.Held },

@@ -19,7 +19,7 @@ func TestFindCoversAllQueuesAndStates(t *testing.T) {
 		s.sees("?find=order-7", "Found 4 jobs. The search is complete.", "succeeded order-7 script in q", "dead order-70 script in q",
 			"ready order-70 script in audit")
 		s.sees("?find=order-", "Found 6 jobs.")
-		s.sees("?find=shared", "Found 4 jobs.", "succeeded order-7", "waiting order-8")
+		s.sees("?find=shared", "Found 4 jobs.", "succeeded order-7", "scheduled order-8")
 		s.sees("?find=rder", "Found 0 jobs.")
 	})
 }
@@ -48,7 +48,7 @@ func TestSearchKeepsItsFilters(t *testing.T) {
 		kit.Contains(s.t, s.get("?queue=q&state=dead"), `<option value="dead" selected>`)
 
 		s.sees("?queue=q&search=jobs&error-text=imeou", "Found 2 jobs.")
-		s.sees(s.linkTo("?queue=q&search=jobs&kind=script", "Cancel all"), "Cancel 4 jobs?", "1 waiting, 1 retrying and 2 dead")
+		s.sees(s.linkTo("?queue=q&search=jobs&kind=script", "Cancel all"), "Cancel 4 jobs?", "1 scheduled, 1 retrying and 2 dead")
 		const search = "?queue=q&search=jobs&error-text=imeou&state=dead"
 		kit.Contains(s.t, s.get(search), `<option value="dead" selected>`, `name="error-text" value="imeou"`,
 			"?error-text=imeou&amp;kind=script&amp;queue=q&amp;search=jobs&amp;state=dead")

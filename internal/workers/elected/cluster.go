@@ -11,7 +11,7 @@ import (
 // Cluster is the access to Kafka that package stream/cluster provides for this package. Its calls retry their requests for
 // Options.Timeout.
 type Cluster interface {
-	// Admin returns an Admin that knows nothing of full queues.
+	// Admin returns an Admin that knows nothing of queues with a keeper.
 	Admin() stream.Admin
 	NewProducer(ctx context.Context, c stream.ProducerConfig) (stream.Producer, error)
 	// NewFetcher returns a fetcher that calls onProgress repeatedly, on any goroutine, while a response arrives slowly.

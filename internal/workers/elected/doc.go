@@ -1,4 +1,4 @@
-// Package elected runs full queues on Kafka, that is, queues opened with cluster.Options.FullQueues. The instances that have a
+// Package elected runs the queues on Kafka that are opened with cluster.Options.FullQueues. The instances that have a
 // queue open elect one of themselves as its keeper, and are its workers through package keeper. Kafka holds all that must last,
 // so any instance can be lost with its disk.
 //

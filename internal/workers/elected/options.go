@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Options has the fields of cluster.Options that concern full queues, with their defaults.
+// Options has the fields of cluster.Options that concern queues with a keeper, with their defaults.
 type Options struct {
 	Cluster        Cluster
 	ClientID       string

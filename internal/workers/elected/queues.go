@@ -20,7 +20,7 @@ import (
 // idleTime is how long a client keeps its link to a queue that it has not opened, after its last call.
 const idleTime = time.Minute
 
-// Queues is a client's part in the full queues of a cluster. It implements keeper.Transport, and is safe for concurrent use.
+// Queues is a client's part in a cluster's queues with a keeper. It implements keeper.Transport, and is safe for concurrent use.
 type Queues struct {
 	options Options
 	load    load
@@ -207,8 +207,8 @@ func (s *site) prepare(ctx context.Context, config stream.QueueConfig) error {
 	return s.checkState(ctx)
 }
 
-// Has reports whether the name is that of a full queue, or of what an interrupted creation or deletion has left. A client that may
-// not see the queue's topics has no such queue.
+// Has reports whether the name is that of a queue with a keeper, or of what an interrupted creation or deletion has left. A client that
+// may not see the queue's topics has no such queue.
 func (qs *Queues) Has(ctx context.Context, queue string) (bool, error) {
 	s := qs.site(queue)
 	found, err := s.Cluster.Topics(ctx, []string{s.calls, s.state})

@@ -107,7 +107,7 @@ func TestQueueDeadLetterWithoutACopy(t *testing.T) {
 	})
 }
 
-// inEveryState leaves record 0 accepted, 1 dead, 2 waiting for an hour, and 3 in work.
+// inEveryState leaves record 0 accepted, 1 dead, 2 retrying in an hour, and 3 in work.
 func (r *queueRig) inEveryState() (q stream.Queue, inWork *stream.Delivery) {
 	r.t.Helper()
 	q = r.queue(stream.QueueConfig{Lease: 24 * time.Hour})
@@ -133,7 +133,7 @@ func TestQueueIsDescribed(t *testing.T) {
 			kit.Eq(t, "lag", gs[0].Lag[rig.Jobs0], stream.Lag{Records: 4, Time: time.Minute})
 			kit.Eq(t, "waiting", time.Until(gs[0].Queue.WaitingUntil), 59*time.Minute)
 		}
-		r.explains("no worker is free; 2 ready, 1 in work, 1 waiting until 2000-01-01T01:00:00", "1 dead", "1m0s old")
+		r.explains("no worker is free; 2 ready, 1 in work, 1 retrying until 2000-01-01T01:00:00", "1 dead", "1m0s old")
 		var page strings.Builder
 		r.ok(r.allMetrics().WritePrometheus(&page))
 		kit.Contains(t, page.String(), `runnel_queue_ready_records{queue="q"} 2`,

@@ -50,7 +50,7 @@ func (p *pair) deleteBefore(e *stream.Engine, offset int64) {
 	kit.Check(p, e.Admin().DeleteRecords(p.ctx, map[stream.TopicPartition]int64{t0: offset}))
 }
 
-// A switch with full queues fails, and says why, if a queue would not arrive as it is. The topic then gets no retention.
+// A switch with FullQueues fails, and says why, if a queue would not arrive as it is. The topic then gets no retention.
 func TestFullQueueRefusals(t *testing.T) {
 	all := stream.JobFilter{All: true}
 	afterImport := func(use func(p *pair, jobs *stream.Jobs)) func(*pair, *move.Options) {

@@ -53,7 +53,7 @@ func TestOrigins(t *testing.T) {
 		want    []string
 	}{
 		"share group":   {"t", move.Options{Switch: true}, named},
-		"full queue":    {"t", fullSwitch, named},
+		"with a keeper": {"t", fullSwitch, named},
 		"skipped queue": {"t", move.Options{Switch: true, SkipQueues: true}, plain},
 		"another topic": {"u", move.Options{Switch: true}, plain},
 	} {
