@@ -90,8 +90,8 @@ type Producer interface {
 	// Metrics returns a snapshot of the producer's counters.
 	Metrics() ProducerMetrics
 	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and callbacks get one
-	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Like Flush, it returns the first failure
-	// that no callback has got. Close is idempotent.
+	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Like Flush, it returns the first failure of
+	// a record that had no callback. Close is idempotent.
 	Close(ctx context.Context) error
 }
 
@@ -122,8 +122,8 @@ type Txn interface {
 	// when it is online again.
 	Commit(ctx context.Context) error
 	// Abort discards the transaction. Records that have not been appended fail with ErrTxnAborted. An error leaves the
-	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState: an earlier
-	// Commit with an unknown outcome succeeded, and the transaction has ended.
+	// transaction open until Abort succeeds or TransactionTimeout passes. The exception is ErrInvalidTxnState. It means that an earlier
+	// Commit with an unknown outcome succeeded, so the transaction has ended.
 	Abort(ctx context.Context) error
 }
 
@@ -137,9 +137,9 @@ type Txn interface {
 // to handle, use Records, or Process with a small MaxRecords. The first member of a group owns all partitions, and if it uses
 // Poll, the other members get none until it polls again.
 //
-// A member keeps all its partitions until the loop body ends if it has a Listener or Interceptors, if it uses ManualCommit
-// outside Process, or if the body calls Assignment. If the body calls Position or seeks in a partition, the member keeps that
-// partition until the next poll.
+// Some members keep all their partitions until the loop body ends: one with a Listener or Interceptors, one that uses ManualCommit outside
+// Process, and one whose loop body calls Assignment. If the body calls Position or seeks in a partition, the member keeps that partition
+// until the next poll.
 type Consumer interface {
 	// Poll returns up to max records. It blocks until a record is available, ConsumerConfig.MaxWait passes (no records
 	// and no error), or ctx ends (its error). A failed Poll moves no position. max below 1 means 500 (max.poll.records),
@@ -148,9 +148,9 @@ type Consumer interface {
 	Poll(ctx context.Context, max int) ([]Record, error)
 	// PollInto is like Poll, but stores up to len(dst) records in dst and returns their number.
 	PollInto(ctx context.Context, dst []Record) (int, error)
-	// Records yields records until ctx ends, the consumer is closed or it has no subscription; that error is yielded last. Every
-	// other error is yielded and the loop continues. Records that were fetched but not yielded when the loop is left are
-	// delivered again by the next call.
+	// Records yields records until ctx ends, the consumer is closed, or it has no subscription. It then yields the error that says so, and
+	// ends. After any other error, the loop continues. Records that were fetched but not yielded when the loop is left are delivered again
+	// by the next call.
 	Records(ctx context.Context) iter.Seq2[Record, error]
 	// Batches yields slices of up to max records; max below 1 means 500. A slice has the records that are available, plus those
 	// that arrive within wait. With Borrow, Batches does not wait for more records. Otherwise it behaves like Records: a slice
@@ -215,8 +215,8 @@ type Consumer interface {
 	// ErrClosed.
 	//
 	// The records of the last Poll are not finished, so they are delivered again, and Close logs a warning. If you have handled them,
-	// call Commit first. The same holds for Unsubscribe, Assign and Client.Close. Nor does Close commit the last record of a loop over
-	// Records or Batches that has ended by break, return or a panic.
+	// call Commit first. The same holds for Unsubscribe, Assign and Client.Close. If you leave a loop over Records or Batches by break,
+	// return or a panic, Close does not commit the record or slice that the loop body had.
 	//
 	// If ctx has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
 	Close(ctx context.Context) error

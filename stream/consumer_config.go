@@ -11,8 +11,8 @@ import (
 )
 
 // Reset selects where to start in a partition that has no committed offset, and where to continue when the position is out of
-// range (auto.offset.reset). If the position is before the log start, but an engine has removed only offsets that the consumer
-// would not have received, such as a transaction's marker, every policy continues at the log start.
+// range (auto.offset.reset). On an engine, a consumer has missed nothing if only offsets that it would not have received are gone, such as
+// a transaction's marker. It then continues at the log start, whatever its Reset.
 type Reset int8
 
 const (
@@ -40,8 +40,9 @@ const (
 	//
 	// The last subscription covers the topics of all members in the group's last run. A member that starts over 5 minutes after the
 	// others counts as newly subscribed. If the subscription or the partition's age is unknown, as for an imported topic, the partition
-	// is read from its end, with a warning and a count in Metrics.SkippedRecords. With ManualCommit, the next run can start at a new
-	// topic's end if the group has polled past its last record, and has then committed only in other topics or has no offsets at all.
+	// is read from its end, with a warning and a count in Metrics.SkippedRecords. With ManualCommit, commit in a new topic once you have
+	// polled its last record. If the group commits only in other topics, or has no offsets at all, its next run can start at that topic's
+	// end.
 	//
 	// If the record at the position has been removed, the consumer jumps to the log end, past the records that are left. See
 	// Events.RecordsSkipped.
@@ -68,7 +69,7 @@ type Visibility int8
 
 const (
 	// HighWatermark shows a record whose producer waits for a sync (AcksSynced) once that sync has ended. It shows any other record as
-	// soon as those before it are visible. It does not wait for a remote copy. A read-only engine cannot know the Acks, and shows
+	// soon as those before it are visible. It does not wait for a remote copy. A read-only engine cannot know a record's Acks, so it shows
 	// every record that is written.
 	HighWatermark Visibility = iota
 	// Durable shows a record once it would survive a power cut, whatever its producer waits for.

@@ -31,8 +31,8 @@ const (
 
 // ProducerConfig configures a producer. The zero value is valid.
 type ProducerConfig struct {
-	// Name identifies a producer across restarts: see Record.Sequence and Producer.LastSequence. A second live instance
-	// fences the first. On a cluster, only ReadCommitted consumers are sure to see each of its records once.
+	// Name identifies a producer across restarts: see Record.Sequence and Producer.LastSequence. A new producer with the same name fences
+	// this one (ErrFenced). On a cluster, only ReadCommitted consumers are sure to see each of its records once.
 	Name string
 	// TransactionalID makes the producer transactional: it produces only in transactions, see Producer.Begin
 	// (transactional.id). A new producer with the same id, even after a restart, fences this one (ErrFenced) and aborts
@@ -45,8 +45,8 @@ type ProducerConfig struct {
 	// counts only with ManualPartitioner.
 	Partitioner Partitioner
 	// Linger is how long a batch of Produce waits for more records (linger.ms). With 0 it is sent as soon as a goroutine
-	// is free: within microseconds, or up to 2 ms while batches keep filling up. A record that a caller waits for is sent
-	// at once, together with the records that linger.
+	// is free: within microseconds, or up to 2 ms while batches keep filling up. A record of ProduceSync or ProduceAll does not linger: it
+	// is sent at once, together with the records that are already in its batch.
 	Linger time.Duration
 	// MaxBlock is how long a call waits for buffer memory (max.block.ms). The default is 60 s. If it is negative, calls do not
 	// wait.

@@ -52,10 +52,10 @@ func (a Acks) String() string {
 // Record is what is produced and consumed.
 type Record struct {
 	Topic string
-	// Partition is the partition that a delivered record is from. When producing it is IGNORED, unless ProducerConfig.Partitioner
-	// is ManualPartitioner: by default the Key chooses the partition. A producer logs a warning the first time that it ignores a
-	// Partition above 0. It does not warn if the record seems to come from a consumer, because it has an Offset, a LeaderEpoch,
-	// or a Timestamp in whole milliseconds.
+	// Partition is the partition that a delivered record is from. A producer ignores it, unless ProducerConfig.Partitioner is
+	// ManualPartitioner: by default the Key chooses the partition. A producer logs a warning the first time that it ignores a Partition
+	// above 0. It does not warn if the record seems to come from a consumer, because it has an Offset, a LeaderEpoch, or a Timestamp in
+	// whole milliseconds.
 	Partition  int32
 	Key, Value []byte // nil and empty are different; a nil Value is a tombstone
 	Headers    []Header
@@ -66,9 +66,9 @@ type Record struct {
 	Timestamp time.Time
 	Acks      Acks // producing only; AcksDefault uses ProducerConfig.Acks
 	// Sequence is the record's number in its source, for named producers; 0 means that it has none. The record is appended only
-	// if Sequence is above the last one written to the partition under the producer's name. Otherwise it is a duplicate, or it
-	// fails with ErrInvalidRecord if this producer has passed over that Sequence in the partition. A producer remembers the last 65536
-	// gaps in a topic's sequences, divided among the partitions, and at least 128 in each. Producing only.
+	// if Sequence is above the last one written to the partition under the producer's name. Otherwise it is a duplicate. But if this
+	// producer has skipped that number in the partition, as when it gets 6 before 5, the record fails with ErrInvalidRecord. A producer
+	// remembers the last 65536 gaps in a topic's sequences, divided among the partitions, and at least 128 in each. Producing only.
 	Sequence    int64
 	Offset      int64 // delivery only
 	LeaderEpoch int32 // delivery only: Kafka's leader epoch when the record was written
@@ -102,8 +102,8 @@ type Receipt struct {
 	Offset                 int64 // -1 for AcksNone and for duplicates
 	Timestamp              time.Time
 	Acks                   Acks // what was waited for
-	// Duplicate: a record of a named producer with this Sequence, or a later one, is in the partition already; nothing
-	// was written.
+	// Duplicate says that nothing was written, because the partition already has this named producer's record with this Sequence, or with a
+	// later one.
 	Duplicate bool
 }
 

@@ -13,8 +13,8 @@ import (
 
 // Restart stops the engine as kill -9 does, and opens what is left with the same options. Written records survive,
 // synced or not. Buffered records, uncommitted offsets and open transactions are lost. The new engine is closed when
-// the test that called New finishes. If eng has been closed, Restart only opens it again. Faults stay set, but
-// do not affect the opening.
+// the test that called New finishes. If eng has been closed, Restart only opens it again. Faults stay set, but do not keep the new engine
+// from opening.
 //
 // Other goroutines may be inside calls, and a handler may call Restart itself. It waits for no handler or callback. The
 // old engine and its producers, transactions, consumers and queues return ErrClosed, also from Close. Pending produce

@@ -115,9 +115,9 @@ func topicOf(op vfs.Op) string {
 	return name[:max(strings.LastIndexByte(name, '-'), 0)]
 }
 
-// FailMetadata makes all writes of the metadata store fail. The first one stops the store, and its outcome is unknown. From then on
-// commits, a queue's acknowledgements, changes of topics and a partition's first use get ErrMetaFailed, and queues deliver nothing. Other
-// appends and reads still work.
+// FailMetadata makes all writes of the metadata store fail. The first write that fails stops the store, and its outcome is unknown. From
+// then on commits, a queue's acknowledgements, changes of topics and a partition's first use get ErrMetaFailed, and queues deliver nothing.
+// Other appends and reads still work.
 func FailMetadata(t testing.TB, eng *stream.Engine) (lift func()) {
 	t.Helper()
 	s := new(failingStore)
@@ -198,9 +198,9 @@ func TakeOffline(t testing.TB, eng *stream.Engine, topic string, partition int32
 	})
 }
 
-// FlipBit syncs a partition, and then flips a stored bit of the batch that holds offset. Readers get the records before
-// that batch, and then a CorruptError. Produce writes each record as a batch of its own. A reader that has already
-// fetched the batch notices nothing. lift flips the bit back, and resumes the consumers that the damage has paused.
+// FlipBit syncs a partition, and then flips a stored bit of the batch that holds offset. Readers get the records before that batch, and
+// then a CorruptError. To damage only one record, write it with Produce, which gives each record a batch of its own. A reader that has
+// already fetched the batch notices nothing. lift flips the bit back, and resumes the consumers that the damage has paused.
 func FlipBit(t testing.TB, eng *stream.Engine, topic string, partition int32, offset int64) (lift func()) {
 	t.Helper()
 	f := &flippedBit{tp: stream.TopicPartition{Topic: topic, Partition: partition}, offset: offset}

@@ -9,9 +9,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// FillTopic makes a topic full until lift is called, or the engine is replaced, as if it had reached its bound or that of its queue. It
-// needs no bound and no records. Producers then wait, or get a stream.FullError with a RetryAfter of 1 s. Work that was accepted goes on,
-// and Kafka clients get KAFKA_STORAGE_ERROR.
+// FillTopic makes a topic act as if it, or its queue, had reached a bound. The topic needs no bound and no records for that. Producers
+// wait, or get a stream.FullError with a RetryAfter of 1 s, and Kafka clients get KAFKA_STORAGE_ERROR. Work that was already accepted, such
+// as a job's retries and children, goes on. The fault ends when lift is called, or the engine is replaced.
 func FillTopic(t testing.TB, eng *stream.Engine, topic string) (lift func()) {
 	t.Helper()
 	found, err := internals.Broker(eng).Catalog.Topic(topic)

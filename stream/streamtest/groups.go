@@ -74,14 +74,12 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func() int)
 	}
 }
 
-// WaitCaughtUp waits until a consumer group has committed all records of its topics, or each job of a queue is
-// finished, dead or not due yet. Aborted records do not count. It also waits for a group that has not joined yet, and
-// for open transactions in the topics. On an engine, the output of the group's Process is committed by then, and visible unless
-// another transaction is open before it.
+// WaitCaughtUp waits until a consumer group has committed all records of its topics, or each job of a queue is finished, dead or scheduled.
+// Aborted records do not count. It also waits for a group that has not joined yet, and for open transactions in the topics. On an engine,
+// the output of the group's Process is committed by then, and visible unless another transaction is open before it.
 //
-// It waits for jobs that retry, snooze or are held behind their key, and for the due jobs of a paused queue. To wait
-// for a scheduled job, first sleep until its NotBefore. A suspended job counts as not due until its time has come, it has
-// got a signal, or its last child has ended.
+// It waits for jobs that are retrying or held, and for the ready jobs of a paused queue. To wait for a scheduled job, first sleep until its
+// NotBefore. A suspended workflow is scheduled too, until its time has come, it has got a signal, or its last child has ended.
 //
 // For a processor of package state, pass its Name and the client that it runs on. WaitCaughtUp then also waits until the processor has
 // handled all its windows, timers and expiring keys that are due, and until a View sees the result. It keeps waiting while a handler
@@ -90,8 +88,8 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func() int)
 // Without topics it covers those that the group subscribes to or has offsets in. Automatic commits come only every
 // ConsumerConfig.CommitInterval, so use Run or a short interval.
 //
-// It fails the test with the lag, Admin.Explain's reasons and what the broker has seen of Kafka clients: after one minute, after 24 hours
-// of virtual time, or as SetWaitLimit says. If the test has already failed, it waits a sixtieth of that.
+// It fails the test after one minute, after 24 hours of virtual time, or as SetWaitLimit says. If the test has already failed, it waits a
+// sixtieth of that. The failure shows the lag, Admin.Explain's reasons, and what the broker has seen of Kafka clients.
 func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string) {
 	t.Helper()
 	c = history.Unwrap(c)

@@ -12,8 +12,8 @@ import (
 // package stream, so it works on an engine, on a cluster and across restarts. It keeps every record in memory.
 // The zero value is ready to use. It is safe for concurrent use and must not be copied.
 //
-// Equal records, unknown outcomes, redelivery, retention and compaction raise no alarm. A client other than an engine
-// counts as having no more records after 2 s without one. History leaves out what it cannot judge:
+// Equal records, unknown outcomes, redelivery, retention and compaction raise no alarm. If the client is not an engine, Check stops reading
+// once it has got no record for 2 s. History leaves out what it cannot judge:
 //
 //   - records below the log start, those that TopicConfig.DeleteFinished may have removed, and those of deleted topics;
 //   - due times with Options.WallClock, and the order of a queue's keys once a job has been brought back or
@@ -21,8 +21,8 @@ import (
 //   - the bytes from a producer with interceptors, and the order of delivery to a consumer with interceptors;
 //   - the headers of traces: traceparent, tracestate and baggage;
 //   - the commits of a group that may have moved back on purpose, as after Seek, Assign or SetOffsets;
-//   - ownership inside Process, with a custom assignor, or between readers with a Wrap between their creation, which
-//     counts as a restart;
+//   - ownership inside Process or with a custom assignor, and between two readers if Wrap was called after the first was created and before
+//     the second, since that counts as a restart;
 //   - outside Torture, offsets that are missing altogether or belong to a transaction, because they may have expired.
 type History struct{ h history.History }
 

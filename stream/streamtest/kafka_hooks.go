@@ -49,8 +49,8 @@ type Request struct {
 // Hook watches or disturbs requests, from the call that has returned it until Remove or the end of the test. It stays through Restart and
 // PowerCut. It is safe for concurrent use.
 //
-// Of the hooks that disturb, only the oldest that fits applies to a request. One that has neither applied nor been removed by the
-// end of its test fails that test. If the test fails, its output says how often each of them has applied.
+// If several hooks would disturb a request, only the oldest applies. A hook that should disturb requests, and has never applied, fails the
+// test at its end, unless it was removed. If the test fails, its output says how often each such hook has applied.
 type Hook struct {
 	set   *hooks
 	match Match

@@ -34,8 +34,8 @@ func Produce(t testing.TB, c stream.Client, topic string, values ...string) []st
 
 // ProduceRecords writes records to a topic in order, each in a batch of its own, and waits for their Acks: by default until they are
 // synced. A missing topic is created, by Options.AutoCreate or else with one partition. Record.Topic is ignored. A record goes to its
-// Partition; if that is 0 and it has a key, to the partition of that key. Functions that were started with Go get the time to subscribe
-// first; see Go.
+// Partition. If Partition is 0 and the record has a key, it goes to the partition of that key. Functions that were started with Go get the
+// time to subscribe first; see Go.
 func ProduceRecords(t testing.TB, c stream.Client, topic string, rs ...stream.Record) []stream.Receipt {
 	t.Helper()
 	byKey := stream.KeyPartitioner()

@@ -18,8 +18,8 @@
 //
 // # Kafka clients
 //
-// Kafka gives a test a broker for any Kafka client, whose methods watch, refuse, delay and lose requests. TortureService finds the fault
-// with which a service on any Kafka client loses or repeats a record. See [the guide to testing a Kafka service].
+// Kafka gives a test a broker for any Kafka client, whose methods watch, refuse, delay and lose requests. TortureService injects faults
+// until a service on any Kafka client loses or repeats a record. See [the guide to testing a Kafka service].
 //
 // # Faults and crashes
 //

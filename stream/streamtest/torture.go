@@ -114,9 +114,9 @@ func (t *Trial[S]) Engine() *stream.Engine { return t.p.instance.Load().eng }
 // is saved, and Do is not called. The default is 2 minutes in a workload and 1 hour in a check; the minimum is 1 ms. The workload may then
 // return the context's error. If it is still running an hour later, it hangs, and the run fails.
 //
-// Waiting for a scheduled or suspended job, or for a processor's timer or window, is idle time. So set it above the longest delay that
-// the workload should wait for. If SetIdleTimeout is not called, WithStepFaults waits for each job.Sleep that ends within the first 32
-// days.
+// The wait for a scheduled job, such as a suspended workflow, or for a processor's timer or window, is idle time. So set d above the
+// longest delay that the workload should wait for. If SetIdleTimeout is not called, WithStepFaults waits for each job.Sleep that ends
+// within the first 32 days.
 func (t *Trial[S]) SetIdleTimeout(d time.Duration) {
 	t.p.hasOwnTimeout.Store(true)
 	t.p.setIdleTimeout(max(d, time.Millisecond))

@@ -35,16 +35,16 @@ import (
 // A call that runs out of time returns the error that it would return at its deadline. If the program has other goroutines, the call
 // returns at once, and its context has not ended yet: virtual time could not pass while one of them waits for a mutex of the caller.
 // If a timer starts such a goroutine during the wait, that run is given up after 30 s of real time, and the later ones do not wait.
-// For a program that tells a timeout by ctx.Err(), add WithoutDeadlineFaults.
+// If the program detects a timeout with ctx.Err(), add WithoutDeadlineFaults.
 //
 // A run has up to 5 faults, each set at a random call of the client or of Do. After the first fault, the workload may give up: its
 // errors, panics and failures do not count, and the crash comes next. The first run, the runs with a slow sync and Trial.Resume have no
 // faults.
 func WithFaults() Option { return func(c *config) { c.faults = true } }
 
-// WithoutDeadlineFaults keeps WithFaults from failing a call with the deadline of its context. It is for a program with several
-// goroutines that tells a timeout by ctx.Err(), which can still be nil after that fault. All other faults stay, including a producer's
-// DeliveryTimeout. Torture then no longer finds a record that is sent again only after a context's deadline.
+// WithoutDeadlineFaults keeps WithFaults from failing a call with the deadline of its context. Use it if a program with several goroutines
+// detects a timeout with ctx.Err(), which can still be nil after that fault. All other faults stay, including a producer's DeliveryTimeout.
+// Torture then no longer finds a record that is sent again only after a context's deadline.
 func WithoutDeadlineFaults() Option { return func(c *config) { c.keepsDeadlines = true } }
 
 // earlyExpiryNote is part of the report of a run that may have failed only because of that limit of WithFaults.

@@ -27,7 +27,8 @@ type Service struct {
 	// Run runs one instance of the service against the bootstrap address addr, until ctx ends. It should then close its clients and
 	// return. If it returns earlier or panics, it is started again. It is required.
 	//
-	// Runs are side by side, so Run must keep nothing in variables outside of itself. Use a State for what has to survive a crash.
+	// Several runs are made at the same time, so Run must keep nothing in variables outside of itself. Use a State for what has to survive
+	// a crash.
 	Run func(ctx context.Context, addr string) error
 
 	// Input has the values that are in each topic before the service starts. They go to the partitions in turn.
@@ -54,8 +55,8 @@ type Service struct {
 	// still arrive, and the service must neither restart for ever nor read that record again and again for Patience. Leave it off if the
 	// service is meant to stop at such a record.
 	//
-	// The service may write anything for the bad record, and a Check has to allow for that. Since it moves the later offsets, a record of
-	// the output may also be replaced by another in its topic.
+	// The service may write anything for the bad record, and a Check has to allow for that. The bad record also shifts the later offsets,
+	// which the output may contain. So the run accepts another record of the same topic in place of a missing one.
 	BadRecords bool
 
 	// Ordered also fails a run in which the records of a key first appear in another order than without faults. It compares within each
@@ -72,19 +73,21 @@ type Service struct {
 	Check func(ctx context.Context, output []stream.Record) error
 
 	// Dependencies has a name and a TCP address, such as "db": "127.0.0.1:5432", for each database or HTTP service that Run uses. Run has
-	// to connect to DependencyAddr instead. That is a proxy on loopback, where FaultCutRequest and the three after it come. It knows no
-	// protocol. TLS passes through, so set the server's name in the client. Dependencies do not work in a testing/synctest bubble.
+	// to connect to DependencyAddr instead. That is a proxy on loopback, which injects FaultCutRequest, FaultCutAnswer, FaultHold and
+	// FaultOutage. It knows no protocol. TLS passes through, so set the server's name in the client. Dependencies do not work in a
+	// testing/synctest bubble.
 	//
-	// An exchange begins when the service sends on a new connection, or after an answer. It is a sign of work, unless the instance has sent
-	// the same bytes before, as with a ping. Exchanges put off the end of a run by at most Patience. Their number varies with pools and
-	// pings, so a fault whose exchange does not come is only listed, and a replay also tries the two exchanges on either side.
+	// The proxy counts exchanges. An exchange begins when the service sends on a new connection, or sends again after an answer. It shows
+	// that the service is still working, and so delays the end of the run, by at most Patience. It does not if the instance has sent the
+	// same bytes before, as with a ping. Pools and pings make the count vary between runs. So if a fault's exchange never comes, the report
+	// lists that fault, and the test does not fail. A replay also tries the two exchanges on either side.
 	Dependencies map[string]string
 	// Before, if set, is called before each run, to remove what the last has left in the dependencies. Its error fails the test.
 	Before func(ctx context.Context) error
 
 	// Without lists the kinds of faults that are not tried. See also Fault.At.
 	Without []Fault
-	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's output names the requests that are left.
+	// MaxRuns bounds the number of faults that are tried, each in a run of its own. The test's output names the requests that got no fault.
 	// Default: 100.
 	MaxRuns int
 	// Parallel is the number of runs at a time. Set it to 1 if the service needs something for itself, such as a port. Default: 100, or 1
@@ -93,12 +96,12 @@ type Service struct {
 	// Quiet is how long a service that has committed all input must write nothing to count as finished. Default: 3 s.
 	Quiet time.Duration
 	// Patience is how long a service that has not committed all input may do nothing, also at its start. No run takes more than ten times
-	// as long, and one without a fault fails if the service still writes that long after it has committed all input. Default: one minute,
-	// or three times Quiet if that is more.
+	// Patience. A run without a fault fails if the service still writes Patience after it has committed all input. Default: one minute, or
+	// three times Quiet if that is more.
 	Patience time.Duration
 	// Grace is how long Run may take to return at FaultDeploy. Default: 5 s.
 	//
-	// The three durations pass more slowly while the machine is busy, as far as this process can tell.
+	// Quiet, Patience and Grace pass more slowly while the machine is busy, as far as this process can tell.
 	Grace time.Duration
 
 	// JUnit, if set, is the path of a file that gets the result as JUnit XML, with a test case for each fault. It is replaced, also after
@@ -117,8 +120,8 @@ const (
 	FaultCrashAfter Fault = "crash-after"
 	// FaultDeploy ends the context of Service.Run before the response. The broker, State.Do and the dependencies serve the instance until
 	// Run has returned, and it crashes if that takes longer than Service.Grace. Run is then called again. A deploy also comes at each
-	// exchange, and when the service may be between the records of its first poll: at its next Fetch, and at three moments in the
-	// first 100 ms.
+	// exchange with a dependency. To catch the service in the middle of its first poll's records, further deploys come at its next Fetch,
+	// and at three moments in the first 100 ms.
 	FaultDeploy Fault = "deploy"
 	// FaultLostResponse closes the connection in place of the response. State.Do makes its change, and returns an error.
 	FaultLostResponse Fault = "lost-response"
@@ -154,7 +157,7 @@ const (
 	FaultOutage Fault = "outage"
 )
 
-// At returns the entry of Service.Without that leaves out this kind only at one topic, group or dependency.
+// At returns an entry for Service.Without that leaves this fault out only at the named topic, group or dependency.
 func (f Fault) At(name string) Fault { return f + Fault(":"+name) }
 
 // serviceFaultVariable names the one fault that TortureService tries.
@@ -171,9 +174,9 @@ const serviceFaultVariable = "RUNNEL_SERVICE_FAULT"
 //
 // A crash ends the context of Service.Run. From then on, the broker refuses all requests of that instance, and State.Do fails, so a
 // graceful shutdown has no effect. Its members leave their groups at once, and Run is called again with another address. Its open
-// transaction stays, so that the successor can commit it, until that has been at rest for Service.Quiet. A successor that waits for the
-// transaction's offsets, or commits a transaction of its own, needs under a second of rest. The transaction outlasts Service.Patience by
-// at most 10 s.
+// transaction stays open, so that the next instance can commit it. The transaction is aborted once that instance has been idle for
+// Service.Quiet. Under a second of idling is enough if the instance waits for the transaction's offsets, or commits a transaction of its
+// own. At the latest, the transaction is aborted after Service.Patience plus 10 s.
 //
 // A run without a fault that lasts over 10 s logs what it waits for.
 //

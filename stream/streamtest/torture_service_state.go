@@ -12,9 +12,9 @@ type State[S any] struct{ key stateKey }
 // stateKey is not empty, so that two States have different addresses.
 type stateKey byte
 
-// Do changes the value in one atomic, durable step, as a database transaction does. A fault may come just before or after it, so Do
-// can fail with or without the change. Once the instance has crashed, its error matches stream.ErrClosed. In the grace time of a
-// deploy it works, although the context has ended.
+// Do changes the value in one atomic, durable step, as a database transaction does. A fault may come just before or after it, so Do can
+// return an error although it has made the change. Once the instance has crashed, its error matches stream.ErrClosed. In the grace time of
+// a deploy it works, although the context has ended.
 //
 // fn must not keep its argument, or use a State.
 func (s *State[S]) Do(ctx context.Context, fn func(*S)) error {

@@ -19,8 +19,9 @@ import (
 //   - failure: the step fails once without being called, and the job runs again after its next call.
 //   - lasting failure: it fails for good. If the workflow dies of that, the cause is removed and the workflow is brought back.
 //     If it dies again, it is cancelled.
-//   - cancel: the workflow is cancelled with its tree, between the step's effect and its note. A call that waits gets only this fault.
-//   - power cut: the power is cut at that moment.
+//   - cancel: the workflow is cancelled with its tree, after the step's effect and before its outcome is saved. A call that waits, such as
+//     Sleep, gets only this fault.
+//   - power cut: the power is cut at that same moment.
 //
 // After a cancel or a lasting failure the workload may give up, as with WithFaults. The check has to call Trial.Resume and then judge
 // the effects, such as that each order is either paid and shipped, or neither.

@@ -15,8 +15,8 @@ import (
 )
 
 // Go runs fn, such as a consumer's loop, on a new goroutine. stop ends fn's context and waits for fn to return. It is also called when
-// the test finishes, before an engine that was opened earlier is closed. An error from fn fails the test, except ErrClosed, which a crash
-// causes, and context.Canceled after stop or the end of t.Context.
+// the test finishes, before an engine that was opened earlier is closed. An error from fn fails the test, with two exceptions: ErrClosed,
+// which a crash causes, and context.Canceled after stop or the end of t.Context.
 //
 // Go returns at once. The next Produce or ProduceRecords to each topic first lets fn run until it blocks or sleeps, for up to about a
 // second of real time. So a consumer that starts at the log end gets those records. If such a group joins later and the test fails, the
