@@ -102,8 +102,8 @@ type Receipt struct {
 	Offset                 int64 // -1 for AcksNone and for duplicates
 	Timestamp              time.Time
 	Acks                   Acks // what was waited for
-	// Duplicate says that nothing was written, because the partition already has this named producer's record with this Sequence, or with a
-	// later one.
+	// Duplicate says that nothing was written, because this producer's name has already written this Sequence, or a later one, to the
+	// partition.
 	Duplicate bool
 }
 
