@@ -81,7 +81,9 @@ func TestHistoryAndNotesLeaveTheLastSpaceToTheStore(t *testing.T) {
 // With checkpoints of the usual size, the store of a disk of some MiB runs out of room before the queue has drained it. (G10)
 func TestSmallDiskGetsSmallCheckpoints(t *testing.T) {
 	withLimits(t, ledger.DefaultLimits, meta.Queue{}, 0, func(f *fixture) {
-		limits := func() jobtable.Limits { return inspect(f, func(*partition) jobtable.Limits { return f.queue.tableLimits() }) }
+		limits := func() jobtable.Limits {
+			return inspect(f, func(*partition) jobtable.Limits { return f.queue.tableLimits() })
+		}
 		kit.Eq(f, "limits on a large disk", limits(), jobtable.DefaultLimits)
 		f.disk.SetFree(12 << 20)
 		kit.Eq(f, "limits on a small disk", limits(), jobtable.DefaultLimits.Divided(jobtable.MaxDivisor))

@@ -52,7 +52,7 @@ func (p *program) handlePaged(ctx context.Context, j *job.Job[string]) error {
 		return p.runYoungFlow(ctx, j)
 	}
 	time.Sleep(10 * time.Millisecond) // jobs that end together would share an entry of the history
-	if j.Args == pagedID(0) { // the first note makes the queue raise the format
+	if j.Args == pagedID(0) {         // the first note makes the queue raise the format
 		if _, err := job.Try(ctx, "first note", job.Retry{}, func(context.Context) (int, error) { return 0, nil }); err != nil {
 			return err
 		}
