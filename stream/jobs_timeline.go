@@ -107,8 +107,8 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 	}
 }
 
-// Rewind durably makes a workflow run again from the call with this name. The job may be dead, or open and not in work. It drops that
-// call and all later calls. The dropped steps get new tokens, so their effects are repeated. What outbox.Once has recorded stays. The
+// Rewind durably makes a workflow run again from the call with this name. The job may be dead, or open and not in work. Rewind drops
+// that call and all later calls. The dropped steps get new tokens, so their effects are repeated. What outbox.Once has recorded stays. The
 // job's signals stay too, so a repeated Await gets its old signal at once.
 //
 // Rewind does not check the job's deadline (see NotAfter). It accepts a dead job whose deadline has passed, but the queue then

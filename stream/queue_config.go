@@ -134,19 +134,21 @@ type QueueConfig struct {
 	// that follows from a stored job: retries, steps, children, mail, undos, dead letters, and calls with the context of a handler. A
 	// duplicate or a replacement is refused like a new job.
 	//
-	// In a queue with a keeper, a client notices 100 ms and a round trip late that the queue is full, and up to 10 s late that the queue
-	// has got its first bound. If the keeper does not answer for 2 s, the client uses its last answer. On Kafka, the bounds apply only to
-	// clients that have the queue open or use Jobs.Enqueue. A producer keeps the order of a partition. So if it gets a record that no
-	// bound refuses, such as one from a handler, it also sends the earlier records that were waiting for room.
+	// In a queue with a keeper, a client may take 100 ms and a round trip to notice that the queue is full, and 10 s to notice that the
+	// queue has got its first bound. If the keeper does not answer for 2 s, the client uses its last answer. On Kafka, the bounds apply
+	// only to clients that have the queue open or use Jobs.Enqueue.
+	//
+	// A producer keeps the order of a partition. So if it gets a record that no bound refuses, such as one from a handler, it also sends
+	// the earlier records that were waiting for room.
 	MaxOpenJobs int
 	// MaxWait makes the queue full while a new job would wait longer than this for a worker. By default there is no limit.
 	//
 	// The queue estimates the wait from the number of ready jobs and the workers' pace in the last minutes. While busy or paused workers
 	// start no job, it takes the wait of the oldest ready job instead. FullError.RetryAfter says when to try again.
 	//
-	// Scheduled and held jobs do not count, nor do those that idle workers cannot start, such as jobs of an unknown kind. Nothing is
-	// refused while the queue has no worker: before Run, after Close, or once no worker has held a job or waited for one for 10 s. So set
-	// MaxOpenJobs too.
+	// Scheduled, held and retrying jobs do not count, nor do those that idle workers cannot start, such as jobs of an unknown kind.
+	// Nothing is refused while the queue has no worker: before Run, after Close, or once no worker has held a job or waited for one for
+	// 10 s. So set MaxOpenJobs too.
 	MaxWait time.Duration
 	// MaxOpenJobsPerKey makes the queue full for one key while that many jobs of the key, in all partitions and topics, are neither
 	// finished nor dead. By default there is no limit. Records with a nil key are not limited. A call that waits for its key takes no
@@ -163,7 +165,8 @@ type QueueConfig struct {
 	// open transaction do not count yet.
 	//
 	// The queue keeps a count in memory for each key that has open jobs. After a start, the first record with a key waits until the
-	// queue has counted its backlog.
+	// queue has counted its backlog. Without PerKey or RatePerKey, a job that was in work or dead when the bound was set may count only
+	// from its next start.
 	MaxOpenJobsPerKey int
 }
 

@@ -102,8 +102,8 @@ type MoveInfo struct {
 //   - If a job's record gets another offset, Move stores the original offset in the header runnel.origin. If an earlier call has
 //     left that header out, because it skipped the queues, knew of no queue or ran an earlier release, the partition is copied
 //     again. That can make the switch long, so call Move once before the switch.
-//   - A partition is also copied again if a switch has failed, and the cluster's retention has since removed records of a full
-//     queue.
+//   - A partition is also copied again if a switch has failed, and the cluster's retention has since removed records of a queue
+//     with a keeper.
 //   - If the program builds a Delivery from a consumer's record, that Delivery does not keep its Token and its key for Once. A new
 //     job gets the key of a moved job only if it has both that job's original offset and its timestamp.
 //   - If the target is a Runnel, the consumers of the target's own engine see the header runnel.origin.

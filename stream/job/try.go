@@ -78,7 +78,7 @@ func (e *StepError) Error() string {
 //
 // The returned value is decoded from its saved JSON, which may have at most 1 MiB. T may gain fields, which are zero in old jobs. If it
 // lacks a field that is stored and not zero, the attempt fails with ErrWrongType. To remove or rename a field, give T an UnmarshalJSON
-// method.
+// method. If a MarshalJSON method returns stream.RetryAfter, Try waits and encodes the value again, without calling fn again.
 func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
 	c, err := begin(ctx, callnote.Step, name)
 	if err != nil {

@@ -151,7 +151,7 @@ func (o Output[V]) Produce(tx *Tx, key string, value V, headers ...stream.Header
 }
 
 // ProduceAt is Produce for a record with the Timestamp at, by which the next processor of a chain counts it. For a window's result,
-// pass its Start. A zero time means the time of the commit. The topic's retention counts from the Timestamp too.
+// pass its Start. A zero time means the time of the commit. On Kafka, the topic's retention counts from the Timestamp too.
 func (o Output[V]) ProduceAt(tx *Tx, key string, value V, at time.Time, headers ...stream.Header) {
 	if encoded, ok := topicStore("output", o.Topic, o.Codec).encode(tx.call, value); ok {
 		tx.call.Produce(stream.Record{Topic: o.Topic, Key: keyOf(key), Value: encoded, Timestamp: at, Headers: headers}, true)
