@@ -255,13 +255,15 @@ func TestLaterTakeoversKeepUnsentRecords(t *testing.T) {
 			kit.Eq(t, "it has set all aside", err == nil, form != "only the tails")
 			if form == "whole, from release 8" {
 				kit.Check(t, vfs.RemoveTree(m.disk, dataDir+"/superseded/unsent"))
+				kit.Check(t, m.disk.SyncDir(dataDir+"/superseded")) // or a cut could bring the directory back, without its records
 			}
 
 			leaveBehind("unsent-2")
 			var images []*vfs.Sim
 			disk, copyBefore, random := m.disk, store.Clone(), kit.Rand(t)
 			disk.OnOp(func(op vfs.Op) {
-				if op.Kind != vfs.OpRead && strings.Contains(op.Name, datadir.Superseded) && random.IntN(kit.OneIn(4, 1)) == 0 {
+				isChosen := len(images) == 0 || random.IntN(kit.OneIn(4, 1)) == 0
+				if op.Kind != vfs.OpRead && strings.Contains(op.Name, datadir.Superseded) && isChosen {
 					images = append(images, disk.Cut(vfs.Cut{Seed: random.Uint64(), Keep: -1}))
 				}
 			})
