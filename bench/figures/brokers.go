@@ -44,13 +44,3 @@ func brokersTable(file string) (string, error) {
 	results, err := brokers.Read(file)
 	return results.Table(), err
 }
-
-// addBrokersToReadme adds the part's row to the README's table, if the run has measured the part.
-func addBrokersToReadme(tables map[string]string, results string) error {
-	measured, err := brokers.Read(filepath.Join(results, brokersPart+".json"))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	tables["speed"] = measured.InReadme(tables["speed"])
-	return err
-}

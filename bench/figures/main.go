@@ -3,13 +3,14 @@
 // the root of the repository.
 //
 //	go run ./bench/figures -postgres URL -kafka HOST:PORT   measure, and rewrite the pages
-//	go run ./bench/figures -state -kafka HOST:PORT          the same for the section "Tables and windows" alone
+//	go run ./bench/figures -speed -postgres URL             the same for the README's table alone
+//	go run ./bench/figures -state -kafka HOST:PORT          the same for the section "Tables and windows"
 //	go run ./bench/figures -shards -kafka HOST:PORT         the same for "Shards"
 //	go run ./bench/figures -nexmark                         the same for "Nexmark"
 //	go run ./bench/figures -flink                           the same for "Beside Flink", with its chart
 //	go run ./bench/figures -link -kafka HOST:PORT           the same for "A distant broker"
-//	go run ./bench/figures -brokers -kafka HOST:PORT        the same for "Beside Apache Kafka", and its row in the README
-//	go run ./bench/figures -sustained -postgres URL         the same for "Sustained jobs", and its row in the README
+//	go run ./bench/figures -brokers -kafka HOST:PORT        the same for "Beside Apache Kafka"
+//	go run ./bench/figures -sustained -postgres URL         the same for "Sustained jobs"
 //	go run ./bench/figures -tenfold -postgres URL -kafka …  the same for "Ten times the work"
 //	go run ./bench/figures -tiny                            try every step with little work, and print the tables
 //	go run ./bench/figures -from DIR                        rewrite the pages from the results of an earlier run
@@ -96,14 +97,6 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		all = tablesIn(texts)
 		maps.Copy(all, tables)
 	}
-	if !p.isPartial() || *p.only[sustainedPart] {
-		if all["speed"], err = versus.SustainedInReadme(all["speed"], filepath.Join(results, sustainedPart+".json")); err != nil {
-			return err
-		}
-	}
-	if err := addBrokersToReadme(all, results); err != nil {
-		return err
-	}
 	if texts, err = replaceTables(texts, all); err != nil {
 		return err
 	}
@@ -114,7 +107,8 @@ func run(ctx context.Context, results string, p plan) (err error) {
 		err = errors.Join(err, os.WriteFile(page, []byte(texts[i]), 0o666))
 	}
 	for _, pt := range p.parts() {
-		if pt.rows != "" && !pt.isLeftOut(results) {
+		// The README's few rows would replace charts that have many.
+		if pt.rows != "" && pt.name != speedPart && !pt.isLeftOut(results) {
 			err = errors.Join(err, drawCharts(ctx, results, pt.file()))
 		}
 	}
@@ -155,7 +149,7 @@ func (p plan) tables(results string) (map[string]string, error) {
 	}
 	tables, err := versus.ManualTables(versus.ManualRuns{
 		Disk: file(diskFile), Memory: file(memoryFile), Clients: file(clientFile), Servers: file(serverFile),
-	}, file(flinkFile))
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,6 @@ const (
 	memoryFile      = "memory.json"
 	clientFile      = "clients.json"
 	serverFile      = "servers.json"
-	flinkFile       = "flink.json" // of the part "flink"
 	benchmarkSuffix = ".txt"
 )
 

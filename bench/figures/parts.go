@@ -23,11 +23,16 @@ type part struct {
 	tables        func(file string) (string, error)
 }
 
-// sustainedPart is the name of the part that has the README's row for typed jobs.
-const sustainedPart = "sustained"
+// speedPart is the name of the part that has the README's table. That has a run of its own, so that its figures can be compared.
+const speedPart = "speed"
 
 var parts = []part{{
-	name: sustainedPart, about: "queues that run a million jobs",
+	name: speedPart, about: "the README",
+	rows:     "^(" + strings.Join(versus.ReadmeKeys(), "|") + ")$",
+	systems:  "^(Runnel|bbolt|pebble|JetStream|tidwall/wal|raft-wal|kfake|SQLite|goqite|River, SQLite|River, PostgreSQL, batched)$",
+	imageGiB: "6", tables: versus.ReadmeTable,
+}, {
+	name: "sustained", about: "queues that run a million jobs",
 	rows: "^sustained/", systems: "Runnel|River", imageGiB: "6", tables: versus.SustainedTable,
 }, {
 	name: "tenfold", about: "costs at two sizes",

@@ -25,12 +25,9 @@ type workload struct {
 	hasBacklog bool
 }
 
-// readmeWorkload is the title of the workload that the README shows.
-const readmeWorkload = "16 partitions"
-
 var workloads = []workload{
 	{title: "1 partition"},
-	{title: readmeWorkload, flags: "--partitions 16"},
+	{title: "16 partitions", flags: "--partitions 16"},
 	{title: "100 partitions", flags: "--partitions 100"},
 	{title: "100 topics, 3 groups each", flags: "--topics 100 --groups 3"},
 	{title: "a backlog in 16 partitions", flags: "--partitions 16", hasBacklog: true},

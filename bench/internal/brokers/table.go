@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/internal/tool/chart"
@@ -44,25 +43,4 @@ func (f Figures) cells(workload, system, fixedRate string) []string {
 		workload, system, chart.Rate(median(f.Highest)), spread, fixedRate,
 		show(float64(f.P99), chart.Nanoseconds), show(float64(f.CPU), chart.Nanoseconds), show(float64(f.Memory), chart.Bytes),
 	}
-}
-
-// readmeRowStart begins the row that these results have in the README's table.
-const readmeRowStart = "| produce and consume 1 KiB, " + readmeWorkload
-
-// InReadme returns the README's table with a row from these results at its end, in place of an earlier one.
-func (r Results) InReadme(table string) string {
-	i := slices.IndexFunc(r.Rows, func(row Row) bool { return row.Workload == readmeWorkload && row.Durability == written })
-	if i < 0 {
-		return table
-	}
-	table, _, _ = strings.Cut(table, readmeRowStart)
-	// A row names its machine unless the line above the table does.
-	caption, _, _ := strings.Cut(table, "|")
-	machine := ""
-	if !strings.Contains(caption, r.Machine.CPU) {
-		machine = fmt.Sprintf(" (on %s)", r.Machine.CPU)
-	}
-	own, kafka := r.Rows[i].Embedded.Highest, r.Rows[i].Kafka.Highest
-	return table + fmt.Sprintf("%s%s | %s | %s | %s (Apache Kafka) | %.2f to %.2f |\n", readmeRowStart, machine, written,
-		chart.Rate(median(own)), chart.Rate(median(kafka)), slices.Min(own)/slices.Max(kafka), slices.Max(own)/slices.Min(kafka))
 }

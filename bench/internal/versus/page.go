@@ -25,14 +25,12 @@ var (
 	growthKeys   = strings.Fields("growth/partitions/1 growth/partitions/100 growth/partitions/10000 " +
 		"growth/consumers/1 growth/consumers/100 growth/consumers/1000 " +
 		"growth/size/10B growth/size/10KiB growth/size/10MiB growth/log/small growth/log/large")
-	quickKeys  = strings.Fields("P5/1 P5/1/p16 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
-	readmeKeys = strings.Fields("P5/1 P5/64/p16 P5/64/p256 jobs/64 P1 P7")
+	quickKeys = strings.Fields("P5/1 P5/1/p16 P5/64 P5/64/p16 P5/64/p256 jobs/1 jobs/64")
 )
 
 const (
-	readmeStateKey = "state/sum"
-	idleKey        = "idle/service"
-	quotaKey       = "jobs/4/half" // it is left out on a host where no quota can be set
+	idleKey  = "idle/service"
+	quotaKey = "jobs/4/half" // it is left out on a host where no quota can be set
 )
 
 // clientLines are the lines of the manual's table of Kafka clients. Each has a row on pipes and one on TCP.
@@ -80,16 +78,15 @@ func diskKeys() []string {
 }
 
 // ManualTables returns the manual's tables as Markdown, by the names of their marks. It reads the files that the runs have written
-// with -json, and that of FlinkTables. It fails if a system has failed, or if a row is missing that needs no server.
-func ManualTables(files ManualRuns, flinkFile string) (map[string]string, error) {
-	var disk, memory, clients, servers, flink report
-	err := errors.Join(disk.load(files.Disk), memory.load(files.Memory), clients.load(files.Clients), servers.load(files.Servers),
-		flink.load(flinkFile))
+// with -json. It fails if a system has failed, or if a row is missing that needs no server.
+func ManualTables(files ManualRuns) (map[string]string, error) {
+	var disk, memory, clients, servers report
+	err := errors.Join(disk.load(files.Disk), memory.load(files.Memory), clients.load(files.Clients), servers.load(files.Servers))
 	if err != nil {
 		return nil, err
 	}
 	err = errors.Join(disk.checkComplete(diskKeys()), memory.checkComplete(quickKeys),
-		clients.checkComplete(clientKeys()), servers.checkComplete(workerKeys), flink.checkComplete([]string{readmeStateKey}))
+		clients.checkComplete(clientKeys()), servers.checkComplete(workerKeys))
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +108,6 @@ func ManualTables(files ManualRuns, flinkFile string) (map[string]string, error)
 		"latency":   disk.row("P5/1").bySystem(harness.P50, harness.P99, harness.P999, harness.CPUPerRecord, harness.DiskPerRecord),
 		"growth":    disk.byRow(growthKeys, growth),
 		"embedded":  disk.row("embed").bySystem(harness.BinaryBytes, harness.Modules, harness.Memory, harness.DiskBytes),
-		"speed":     readmeTable(&disk, &memory, &flink),
 	}, nil
 }
 
@@ -280,25 +276,6 @@ func quickTable(disk, memory *report) string {
 		table.Add(r.Title, r.subjectFigure(), r.alternative(r.withCPU), limit, r.ratio(), disk.row(key).ratio(), key)
 	}
 	return table.Compact()
-}
-
-// readmeTable has the medians on the disk. Its ratios range over all rounds, including those on the quick disk if the row ran there.
-// The row for state is from the run beside Flink, which has the fastest alternatives. SustainedInReadme adds that for typed jobs.
-func readmeTable(disk, memory, flink *report) string {
-	table := harness.Table{Head: []string{"Work", "Durability", "Runnel", "Best alternative", "Ratio"}}
-	for _, key := range readmeKeys {
-		r := disk.row(key)
-		ratios := slices.Concat(r.roundRatios(), memory.row(key).roundRatios())
-		table.Add(r.readmeCells(r.Title, r.Durability(), ratios)...)
-	}
-	r := flink.row(readmeStateKey)
-	table.Add(r.readmeCells("state: "+r.Title, "synced", r.roundRatios())...)
-	e := disk.Environment
-	return fmt.Sprintf("Measured on %d cores (%s).\n\n%s", e.GOMAXPROCS, e.CPU, table.Compact())
-}
-
-func (r result) readmeCells(title, durability string, ratios []float64) []string {
-	return []string{title, durability, r.figure(r.best(Subject)), r.alternative(r.figure), formatRange(ratios)}
 }
 
 // bySystem has a line for each system of a row, in the order of the first metric.

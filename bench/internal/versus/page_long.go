@@ -4,18 +4,15 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/internal/tool/stats"
 )
 
-// This file has the manual's tables of the rows sustained/ and tenfold/, and the README's row for typed jobs.
-
-const readmeJobsKey = "sustained/keyed"
+// This file has the manual's tables of the rows sustained/ and tenfold/.
 
 var sustainedKeys = []string{
-	"sustained/typed", readmeJobsKey, "sustained/keyed/bounded", "sustained/keyed/expiring", "sustained/steps", "sustained/cancel",
+	"sustained/typed", "sustained/keyed", "sustained/keyed/bounded", "sustained/keyed/expiring", "sustained/steps", "sustained/cancel",
 }
 
 // tenfoldLines are the lines of TenfoldTable. Those that need a server are left out unless the run has had it.
@@ -85,8 +82,10 @@ func (e entry) roundLength() string {
 	for _, s := range e.Rounds {
 		counts = append(counts, math.Round(s[harness.Rate]*s[harness.Seconds]))
 	}
-	return harness.FormatCount(stats.Median(counts)) + " in " + harness.PerRecord.Format(e.Median[harness.Seconds]*1e9)
+	return harness.FormatCount(stats.Median(counts)) + " in " + e.roundTime()
 }
+
+func (e entry) roundTime() string { return harness.PerRecord.Format(e.Median[harness.Seconds] * 1e9) }
 
 // withCaption puts the machine and the number of rounds above a table.
 func (rep *report) withCaption(table harness.Table) string {
@@ -95,31 +94,4 @@ func (rep *report) withCaption(table harness.Table) string {
 		rounds = fmt.Sprintf("The figures are medians of %d rounds.", n)
 	}
 	return fmt.Sprintf("%s%s\n\n%s", rep.machineSentence(), rounds, table.Compact())
-}
-
-// SustainedInReadme returns the README's table with a new row for typed jobs, from a file as for SustainedTable.
-func SustainedInReadme(table, file string) (string, error) {
-	rep, err := loadComplete(file, readmeJobsKey)
-	if err != nil {
-		return "", err
-	}
-	r := rep.row(readmeJobsKey)
-	title := r.Title + ", sustained"
-	// A row names its machine unless the line above the table does.
-	if caption, _, _ := strings.Cut(table, "|"); !strings.Contains(caption, rep.Environment.CPU) {
-		title += fmt.Sprintf(" (on %s)", rep.Environment.CPU)
-	}
-	row := "| " + strings.Join(r.readmeCells(title, r.Durability(), r.roundRatios()), " | ") + " |\n"
-
-	var rewritten strings.Builder
-	for line := range strings.Lines(table) {
-		if !strings.HasPrefix(line, "| typed jobs") {
-			rewritten.WriteString(line)
-		}
-		if strings.HasPrefix(line, "| enqueue and run jobs") {
-			rewritten.WriteString(row)
-			row = ""
-		}
-	}
-	return rewritten.String() + row, nil
 }

@@ -3,34 +3,39 @@
 package versus
 
 import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/bench/internal/harness"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// The README's range has Runnel's worst and best round on either disk, each against the same round of the best alternative.
-func TestReadmeShowsTheRangeOfAllRounds(t *testing.T) {
-	measured := func(system string, role Role, rates ...float64) entry {
-		e := entry{System: system, Role: role}
-		for _, rate := range rates {
-			e.Rounds = append(e.Rounds, harness.Sample{harness.Rate: rate})
+// Each line compares Runnel with the best alternative, round by round. A run that lacks a row or an alternative gives no table.
+func TestReadmeTable(t *testing.T) {
+	own := measured("Runnel", Subject, 100, 110, 150)
+	own.Median[harness.Seconds] = 1.5
+	entries := []entry{own, measured("best", Peer, 100, 100, 125), measured("slow", Peer, 10, 10, 10), measured("machine", Limit, 900)}
+	tableOf := func(keys []string, entries []entry) (string, error) {
+		var rep report
+		for _, key := range keys {
+			r := result{Entries: entries}
+			r.Name = key
+			rep.Results = append(rep.Results, r)
 		}
-		e.Median = e.Rounds.Median()
-		return e
+		file := filepath.Join(t.TempDir(), "results")
+		kit.Check(t, os.WriteFile(file, kit.Must(json.Marshal(rep))(t), 0o666))
+		return ReadmeTable(file)
 	}
-	reportOf := func(entries ...entry) *report {
-		r := result{Entries: entries}
-		r.Name = "P5/1"
-		return &report{Results: []result{r}}
-	}
-	disk := reportOf(measured("Runnel", Subject, 100, 110, 150), measured("best", Peer, 100, 100, 125),
-		measured("slow", Peer, 10, 10, 10), measured("machine", Limit, 900, 900, 900))
-	quick := reportOf(measured("Runnel", Subject, 70, 90, 80), measured("best", Peer, 100, 100, 100))
 
-	kit.Eq(t, "on the disk", disk.row("P5/1").ratio(), "1.10 (1.00 to 1.20)")
+	table := kit.Must(tableOf(ReadmeKeys(), entries))(t)
+	kit.Eq(t, "lines", strings.Count(table, "| 110 /s | 100 /s (best) | 1.10 (1.00 to 1.20) | 1.5 s |\n"), 6)
 
-	flink := reportOf(measured("Runnel", Subject, 40, 50), measured(FlinkOnRocksDB, Peer, 20, 20), measured(FlinkOnHeap, Peer, 100, 100))
-	flink.Results[0].Name = readmeStateKey
-	kit.Contains(t, readmeTable(disk, quick, flink), "| 0.70 to 1.20 |", FlinkOnHeap, "| 0.40 to 0.50 |")
+	_, err := tableOf(ReadmeKeys()[1:], entries)
+	kit.Contains(t, fmt.Sprint(err), "no figure of Runnel in the row sustained/keyed")
+	_, err = tableOf(ReadmeKeys(), entries[:1])
+	kit.Contains(t, fmt.Sprint(err), "no alternative in the row sustained/keyed")
 }
