@@ -82,6 +82,7 @@ func BenchmarkGrowthBesideReaders(b *testing.B) {
 }
 
 func TestGrowthBesideReaders(t *testing.T) {
+	kit.CountsExactAllocations(t) // one iterator of the store that its pool has dropped is more than the slack
 	synctest.Test(t, func(t *testing.T) {
 		usual, large := newReaderWorld(t, 10), newReaderWorld(t, 100)
 		for name, run := range callsBesideReaders {
