@@ -47,6 +47,7 @@ func TestPerfRun(t *testing.T) {
 
 // A file's settings yield to flags. The result can be saved, compared and looked at.
 func TestPerfRunFiles(t *testing.T) {
+	kit.Slow(t)
 	atTestTime(t, func(t *testing.T) {
 		f := newFixture(t, beside, fillOrders)
 		path := func(name string) string { return filepath.Join(f.tmp, name) }

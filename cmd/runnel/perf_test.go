@@ -215,6 +215,7 @@ func TestPerfNotesRepeatedPayloads(t *testing.T) {
 
 // No error or note repeats a long piece of a file, or of the command line.
 func TestPerfRefusesBriefly(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, nil)
 	long := strings.Repeat("1 2", 100_000)
 	const run, produce = "perf run $DIR --dry-run ", "perf produce $DIR --topic test --num-records 1 "

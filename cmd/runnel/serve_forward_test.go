@@ -54,6 +54,7 @@ func TestServeForwards(t *testing.T) {
 
 // After a handover, the new writer goes on where the old one has stopped.
 func TestServeForwardsAcrossAHandover(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	f.expect("topics create $TMP/hub readings", 0)
 	hub := f.startCommand("serve $TMP/hub --listen 127.0.0.1:0")

@@ -217,6 +217,7 @@ func TestServeStays(t *testing.T) {
 
 // A rewind to a listed point fences the server, which then goes on from that point.
 func TestRewind(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	f.expect("remote rewind $URL", exitError, "at")
 	f.expect("remote rewind $URL --at 2199-01-01", exitError, "in the future")

@@ -331,6 +331,7 @@ var adviceCases = []adviceCase{
 
 // The commands that a message names work word for word, and the processor then runs with the right state.
 func TestAdviceWorksAsWritten(t *testing.T) {
+	kit.Slow(t)
 	for i, c := range adviceCases {
 		t.Run(c.name, func(t *testing.T) { c.follow(t, false) })
 		if !c.isLocal && i < kit.Rounds(3, len(adviceCases)) {

@@ -65,6 +65,7 @@ func TestImportNotesATime(t *testing.T) {
 
 // A row that is too large is refused before it takes much more memory than its own.
 func TestImportOfALargeRow(t *testing.T) {
+	kit.Slow(t)
 	kit.CountsCosts(t)
 	size := kit.Size(2_000_000, 8_000_000)
 	f := newFixture(t, socket, nil)

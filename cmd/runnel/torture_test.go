@@ -169,6 +169,7 @@ func TestTortureDeploys(t *testing.T) {
 
 // CI gets the coverage as JSON, and a JUnit file however the command ends.
 func TestTortureForCI(t *testing.T) {
+	kit.Slow(t)
 	f := newTortureFixture(t)
 	path := filepath.Join(filepath.Dir(f.input), "junit.xml")
 	junit := func() string { return string(kit.Must(os.ReadFile(path))(t)) }

@@ -154,6 +154,7 @@ func (b *bank) wantWhole() {
 
 // Verify and repair report the loss from a flipped bit until their advice has been followed.
 func TestLostStateIsReportedUntilMended(t *testing.T) {
+	kit.Slow(t)
 	for _, c := range []struct {
 		name, text string
 		share      float64

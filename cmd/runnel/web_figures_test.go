@@ -23,6 +23,7 @@ import (
 
 // After each step of a random history, the page, the command, Explain, Admin.Groups and the metrics all show the figures of a model.
 func TestFiguresAgree(t *testing.T) {
+	kit.Slow(t)
 	random := kit.Rand(t)
 	for round := range kit.Rounds(3, 40) {
 		t.Run(fmt.Sprint(round), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 )
 
 func TestBillingLosesNothing(t *testing.T) {
+	t.Parallel() // it waits for most of its time
 	streamtest.TortureService(t, streamtest.Service{
 		Run:    Billing, // func(ctx context.Context, addr string) error
 		Input:  map[string][]string{"orders": {"tea", "milk", "rice"}},
@@ -19,6 +20,7 @@ func TestBillingLosesNothing(t *testing.T) {
 }
 
 func TestEachOrderIsPaidOnce(t *testing.T) {
+	t.Parallel()
 	var paid streamtest.State[[]string]
 	streamtest.TortureService(t, streamtest.Service{
 		Input: map[string][]string{"orders": {"tea", "milk"}},
@@ -42,6 +44,7 @@ func TestEachOrderIsPaidOnce(t *testing.T) {
 }
 
 func TestBillingRetries(t *testing.T) {
+	t.Parallel()
 	k := streamtest.Kafka(t)
 	streamtest.CreateTopic(t, k.Engine, "orders", 1)
 	streamtest.CreateTopic(t, k.Engine, "invoices", 1)

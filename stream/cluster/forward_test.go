@@ -161,7 +161,7 @@ func TestForwardFollowsASplit(t *testing.T) {
 			if hasBatch {
 				streamtest.ProduceRecords(t, e, "t", noise("t", 20, 1)...)
 			}
-			time.Sleep(time.Hour)
+			time.Sleep(kit.Size(10*time.Minute, time.Hour))
 			kit.Must(b.Engine.Admin().EnsureTopic(t.Context(), "t", stream.TopicConfig{Partitions: 4}))(t)
 			b.link.SetDown(false)
 			if !hasBatch {
@@ -285,7 +285,7 @@ func TestForwardPassesBackpressureOn(t *testing.T) {
 
 		lift := streamtest.FillTopic(t, b.Engine, "t")
 		streamtest.Produce(t, e, "t", "c")
-		time.Sleep(time.Hour)
+		time.Sleep(kit.Size(10*time.Minute, time.Hour))
 		kit.Is(t, forwarderOf(e).LastError, stream.ErrFull)
 		_, err := newProducer(t, e, stream.ProducerConfig{FailWhenFull: true}).ProduceSync(t.Context(), &stream.Record{Topic: "t"})
 		kit.Says(t, err, stream.ErrFull, "runnel-forward")

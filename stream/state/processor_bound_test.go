@@ -76,6 +76,7 @@ func TestProcessorWritesToItsFullInput(t *testing.T) {
 
 // While the handlers wait for a full output, calls of Update go on that write elsewhere, and do not make the handlers run again and again.
 func TestUpdatesBesideAFullOutput(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		r.ensure(out.Topic, stream.TopicConfig{})
 		r.ensure("audit", stream.TopicConfig{})

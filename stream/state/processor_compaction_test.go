@@ -19,6 +19,7 @@ var releasedStateTopic = stream.TopicConfig{
 
 // A trickle of changes never makes up half of a large topic. Its segments are merged nevertheless, and deleted values go.
 func TestQuietStateTopicIsCompacted(t *testing.T) {
+	kit.Slow(t)
 	texts := state.Table[string]{Name: "texts"}
 	for _, isReleased := range []bool{false, true} {
 		t.Run(fmt.Sprint("released=", isReleased), func(t *testing.T) {

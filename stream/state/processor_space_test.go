@@ -344,6 +344,7 @@ func TestLookupBesideALargeReserve(t *testing.T) {
 
 // A state that has filled its disk can delete keys, and then has room again.
 func TestStateThatHasFilledItsDisk(t *testing.T) {
+	kit.Slow(t)
 	for name, free := range map[string]func(in *instance, keys []string) error{
 		"Delete": func(in *instance, keys []string) error {
 			return in.update(func(tx *state.Tx) {

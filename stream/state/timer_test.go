@@ -130,6 +130,7 @@ func TestStoppingAStuckTimer(t *testing.T) {
 
 // A processor with nothing due writes nothing, and a test can sleep for a year.
 func TestIdleProcessorWritesNothing(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		const year = 365 * day
 		p := r.start(func(p *state.Processor) {

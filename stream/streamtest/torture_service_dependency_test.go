@@ -70,6 +70,7 @@ func TestServiceReplayAtADependency(t *testing.T) {
 }
 
 func TestServiceErrorsWithADependency(t *testing.T) {
+	kit.Slow(t)
 	noRoom := func(context.Context) error { return errors.New("no room") }
 	for want, change := range map[string]func(s *streamtest.Service){
 		`has the name "my db"`:                func(s *streamtest.Service) { s.Dependencies["my db"] = s.Dependencies["db"] },

@@ -168,6 +168,7 @@ func twoPhaseSink(delay time.Duration) streamtest.Service {
 
 // The transaction of a crashed instance stays open for its successor.
 func TestSinkThatCommitsAfterItsRestart(t *testing.T) {
+	kit.Slow(t)
 	kit.Contains(t, reportOn(t, twoPhaseSink(time.Second)), "TortureService: the service has passed")
 	kit.Contains(t, reportOn(t, only(twoPhaseSink(8*time.Second), streamtest.FaultCrashBefore)), "TortureService: the service has passed")
 }

@@ -108,6 +108,7 @@ func TestLargeValuesOfAJobAreShortened(t *testing.T) {
 // A page reads a page's worth of jobs, however many children and finished jobs there are. Only the timeline looks at the note of each
 // child, to choose those that have failed.
 func TestCostOfChildrenAndHistory(t *testing.T) {
+	kit.Slow(t)
 	allocations := func(children int) (byPage []float64) {
 		streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 			runAlbum(t, eng, children, "x")

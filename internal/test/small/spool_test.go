@@ -45,6 +45,7 @@ func (s *sink) setDown(isDown bool) {
 // Beside a healthy sink the relay refuses nothing, however much passes. During an outage it takes its 4 MiB and then answers 429. It has
 // room again as soon as the sink is back, and the sink gets exactly the accepted lines.
 func TestRelay(t *testing.T) {
+	kit.Slow(t)
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	synctest.Test(t, func(t *testing.T) {

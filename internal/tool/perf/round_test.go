@@ -233,6 +233,7 @@ func TestProducersFollowTheReaders(t *testing.T) {
 
 // The hottest of the skewed keys has 15 % of the jobs, and runs 20 a second. So it allows 132 in all, however many workers there are.
 func TestHotKey(t *testing.T) {
+	kit.Slow(t)
 	const hot = "A hot key is the limit: it has 15.1 % of the jobs"
 	for _, c := range []struct {
 		words        string
@@ -261,6 +262,7 @@ func TestHotKey(t *testing.T) {
 }
 
 func TestJobsHaveIDsAndFail(t *testing.T) {
+	kit.Slow(t)
 	withLab(t, func(l *lab) {
 		ids := map[string]bool{}
 		l.send = func(_ int64, r *stream.Record) []stream.Record {
@@ -284,6 +286,7 @@ func TestJobsHaveIDsAndFail(t *testing.T) {
 }
 
 func TestBacklog(t *testing.T) {
+	kit.Slow(t)
 	for words, want := range map[string]struct{ least, most float64 }{
 		"rate=500": {3.6, 4.1}, "rate=0": {1.9, 2.1}, "rate=500 transaction=5": {3.6, 4.1}, "rate=500 drain-share=0.5": {1.9, 2.1},
 	} {
@@ -323,6 +326,7 @@ func TestBacklog(t *testing.T) {
 
 // At whichever step a run is interrupted, it returns at once and leaves nothing behind.
 func TestInterruptLeavesNothing(t *testing.T) {
+	kit.Slow(t)
 	for _, words := range []string{"topics=20 members=2 partitions=2", "workers=2 job-time=1m", "transaction=1000 backlog=10000", "groups=0"} {
 		for step, isOver := 0, false; !isOver; step++ {
 			withLab(t, func(l *lab) {

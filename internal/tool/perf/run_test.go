@@ -18,6 +18,7 @@ import (
 
 // In these sweeps, a producer sends up to 400 records a second, and a worker runs 100 jobs.
 func TestSweep(t *testing.T) {
+	kit.Slow(t)
 	for _, c := range []struct {
 		words, sweep, want string
 		isFailed           bool

@@ -68,6 +68,7 @@ const month = 30 * 24 * time.Hour
 
 // Records with old timestamps stay for the retention from their append, and no longer, wherever the log has been meanwhile. (A11)
 func TestRetentionCountsFromTheLastAppend(t *testing.T) {
+	kit.Slow(t)
 	journeys := map[string]func(s *importSite){
 		"nowhere":   func(*importSite) {},
 		"restart":   func(s *importSite) { s.moveTo(s.disk, "/data") },

@@ -272,6 +272,7 @@ func aroundMean(random *rand.Rand, mean time.Duration) time.Duration {
 
 // Under overload, MaxWait keeps the wait near its limit and the workers busy. Below the capacity it refuses nothing.
 func TestMaxWaitUnderLoad(t *testing.T) {
+	kit.Slow(t)
 	workers := stream.QueueConfig{Workers: 4, MaxWait: time.Second}
 	paced := stream.QueueConfig{Workers: 4, MaxWait: time.Second, Rate: 20}
 	for name, o := range map[string]overload{
