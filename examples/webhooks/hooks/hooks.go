@@ -97,6 +97,7 @@ func (s *Service) post(ctx context.Context, j *job.Job[Event]) error {
 	if err != nil {
 		return err
 	}
+	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", j.Token()) // a crash or a timeout can repeat a post that has arrived
 	response, err := s.client.Do(request)
 	if err != nil {
