@@ -28,7 +28,7 @@ const maxFailedStarts = 3
 type supervisor struct {
 	*run
 	seenChanges int           // run.changes at the last tick
-	readAfter   int           // run.changes when the status was read
+	readAfter   int           // run.changes when the status was read; -1 before that
 	readAt      time.Duration // by the clock
 	// nextCheck is the rest at which the check is called next, unless run.activities is no longer checkedAfter.
 	nextCheck     time.Duration
@@ -68,14 +68,16 @@ func (r *run) supervise() (verdict.Ending, error) {
 }
 
 // refreshStatus reads the status when a series of changes has ended, since that takes time with a large output. It also does so each
-// second, since a transaction can time out without a request.
+// second, since a transaction can time out without a request. The first call always reads, since an empty status would say that no record
+// is missing.
 func (s *supervisor) refreshStatus() error {
 	s.mu.Lock()
 	changes := s.changes
 	s.mu.Unlock()
 	isChanging := changes != s.seenChanges
 	s.seenChanges = changes
-	if (isChanging || changes == s.readAfter) && s.clock.now() < s.readAt+time.Second {
+	hasRead := s.readAfter >= 0
+	if hasRead && (isChanging || changes == s.readAfter) && s.clock.now() < s.readAt+time.Second {
 		return nil
 	}
 	status, err := s.readStatus()

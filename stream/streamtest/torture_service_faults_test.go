@@ -28,6 +28,15 @@ func TestRetriableRefusalWithLeaderAcks(t *testing.T) {
 	fails(t, only(s, streamtest.FaultRetriableRefusal), "refused with NOT_LEADER_")
 }
 
+// With a short Quiet, the first faults come within the first second of the test. Such a run must not end before its output has been read.
+func TestShortQuiet(t *testing.T) {
+	for _, kind := range []streamtest.Fault{streamtest.FaultCrashBefore, streamtest.FaultDeploy} {
+		s := only(serviceOf(copies), kind)
+		s.Quiet = 100 * time.Millisecond
+		kit.Contains(t, reportOn(t, s), "the service has passed")
+	}
+}
+
 // transactional returns a service with a new transactional id for each start.
 func transactional(opts ...kgo.Opt) streamtest.Service {
 	s := exactlyOnce(serviceOf(nil))
