@@ -210,7 +210,7 @@ func Suspend(until time.Time) error {
 // Once Jobs.Enqueue has returned, no earlier record with the id starts, in any topic. If you use a plain producer, give all records
 // of an id the same key, since order is kept only within a partition.
 //
-// If the old job is running, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
+// If the old job is in work, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
 // 1, they do not overlap.
 //
 // A limit above 0 keeps a steady stream of replacements from postponing the job for ever. The job is then due at most limit after the due

@@ -56,7 +56,7 @@ func runMailer(ctx context.Context, dir, address string, send mailHandler) (err 
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	go server.Serve(listener)
 
-	err = q.Run(ctx) // returns after the signal, when the running jobs have ended
+	err = q.Run(ctx) // returns after the signal, when the jobs in work have ended
 	if errors.Is(err, context.Canceled) {
 		err = nil
 	}

@@ -342,7 +342,7 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 // to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo. Cancel skips open
 // undos and their descendants, unless the filter has a Kind or an Offset. So it is safe to repeat.
 //
-// If a selected job is running, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
+// If a selected job is in work, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
 // ignored. Until the handler returns, the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work.
 // If the job enqueues its next round during the call, that round is cancelled too.
 //
@@ -392,7 +392,7 @@ func (j *Jobs) change(ctx context.Context, change backend.Change, f JobFilter, a
 	return j.backend().ChangeJobs(usercode.OrBackground(ctx), j.queue, change, f, at)
 }
 
-// Pause durably keeps the queue from starting jobs until Resume is called, even across restarts. Running jobs finish.
+// Pause durably keeps the queue from starting jobs until Resume is called, even across restarts. Jobs in work finish.
 func (j *Jobs) Pause(ctx context.Context) error { return j.setPaused(ctx, true) }
 
 // Resume ends a Pause, durably.

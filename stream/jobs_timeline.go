@@ -116,7 +116,7 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 //
 // Rewind changes nothing and returns ErrInvalidConfig in these cases:
 //
-//   - A worker is running the job. Wait until the attempt ends. Pause keeps the next attempt from starting.
+//   - The job is in work. Wait until the attempt ends. Pause keeps the next attempt from starting.
 //   - The job has saved nothing. Call RunNow.
 //   - The current round has saved no call with that name, or the step dates from release 4 or earlier. Take a name from Timeline, or
 //     start over.

@@ -32,8 +32,8 @@ type MetadataLoss struct {
 	// Transactions is set if transactional ids may be forgotten. Each gets a new producer id when it is next used.
 	Transactions bool
 	// Queues is set if queues may have lost settings, or the state of records. Those records are delivered again with attempts
-	// from 0, even if they were accepted, cancelled or dead. In a partition with jobs that are waiting, are dead or have an id,
-	// that applies to all records from the first such job on.
+	// from 0, even if they were accepted, cancelled or dead. In a partition with jobs that are scheduled, held, retrying or dead,
+	// or that have an id, that applies to all records from the first such job on.
 	Queues bool
 }
 

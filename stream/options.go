@@ -244,7 +244,7 @@ type TopicConfig struct {
 	// reader does not move, the same applies to the segment that is being written, and segments of up to 256 KiB are rewritten
 	// even for one record. Readers skip the holes, and lag counts only the records that are left.
 	//
-	// With a million waiting or dead jobs, a partition is checked only every 10 to 100 s. Nothing is removed at or after the
+	// With a million open or dead jobs, a partition may be checked only every 10 to 100 s. Nothing is removed at or after the
 	// first record of an open transaction, or while a reader's state cannot be read or saved. If a repair of the metadata may
 	// have lost a reader, the engine turns the setting off and logs a warning.
 	DeleteFinished bool

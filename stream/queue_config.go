@@ -40,9 +40,9 @@ type QueueConfig struct {
 	// MaxAttempts is the number of deliveries after which a failing record is dead (share.delivery.count.limit). The default is
 	// 10. A negative value means no limit.
 	//
-	// A crash of the process uses an attempt of each job that was running, unless its Run was stopping. If the process
+	// A crash of the process uses an attempt of each job that was in work, unless its Run was stopping. If the process
 	// keeps crashing, the queue looks for the job that causes it. From the second crash in a row on, it runs fewer of
-	// those jobs at a time, while other jobs run as usual. A crash makes a job dead only if that job was running alone,
+	// those jobs at a time, while other jobs run as usual. A crash makes a job dead only if that job was in work alone,
 	// so some jobs may get more than MaxAttempts attempts.
 	MaxAttempts int
 	// Backoff returns the delay after a failed attempt. Attempts are numbered from 1. The default starts at 1 s and triples up to

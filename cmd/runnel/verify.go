@@ -106,8 +106,8 @@ Metadata:
   --delete-finished is turned off, since a group or queue that needs the records may be forgotten.
   Deleted records may return if their segment still exists.
   Committed offsets and the sequences of named producers are the last readable ones, or none.
-  Jobs that are not known to be finished run again, dead ones too. If a partition had jobs that were waiting, were
-  dead or had an id, all its records run again from the first such job.
+  Jobs that are not known to be finished run again, dead ones too. If a partition had jobs that were scheduled, held,
+  retrying or dead, or that had an id, all its records run again from the first such job.
   Members of groups and transactional ids are forgotten, and Kafka clients continue as after a restore.`
 
 func repairCommand(a *app) *cobra.Command {

@@ -243,7 +243,7 @@
 //   - A worker behind the link reads the replies to all instances that share its partition, one of eight. If they fill its link, it
 //     connects again. Give such workers a queue of their own.
 //   - A keeper behind the link answers no call while it copies one large job, or while the first write after a drop in speed lasts.
-//     Renewals also wait behind the large calls of other instances. After two thirds of Lease, running jobs are stopped, and can lose
+//     Renewals also wait behind the large calls of other instances. After two thirds of Lease, jobs in work are stopped, and can lose
 //     an attempt. Raise Lease. 1 MB takes over a minute at 128 kbit/s.
 //
 // The records of a Finish or Save share a transaction with a timeout of 10 s. If they are too slow for that, the keeper repeats it

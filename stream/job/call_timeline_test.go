@@ -227,7 +227,7 @@ func TestRewindIsRefusedWhereItWouldDoHarm(t *testing.T) {
 		r.wantRefusal(r.rewind("undo", "first"), `Undo "refund"`)
 		r.wantRefusal(r.rewind("undo", "check"), `Undo "refund" precedes`)
 		r.wantRefusal(r.rewind("undo", "charge"), `Undo "refund" precedes`)
-		r.wantRefusal(r.rewind("running", "first"), "running")
+		r.wantRefusal(r.rewind("running", "first"), "the job is in work")
 		dead := r.get("taken")
 		kit.Must(flow.Enqueue(r.Context(), r.q, "new", stream.JobID("taken")))(r)
 		r.wantRefusal(r.q.Jobs().Rewind(r.Context(), dead, "first"), "a later job")

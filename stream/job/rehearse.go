@@ -132,7 +132,7 @@ type rehearsalRun struct {
 }
 
 // prepareRehearsal reads what a job remembers. It reads the timeline first, so that the notes include all calls of the timeline even if
-// the job is running.
+// the job is in work.
 func (q *Queue) prepareRehearsal(ctx context.Context, job stream.Job) (*rehearsal, error) {
 	r := &rehearsal{job: job, copy: jobCopy{now: time.Now}}
 	if !job.HasNotes {

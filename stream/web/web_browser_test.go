@@ -287,7 +287,7 @@ func repairsAWorkflow(s *scene) {
 	s.fill("find", "ord")
 	s.navigate(func() { s.press(enterKey) })
 	s.follow(".job a", "order-7")
-	s.see("#summary", "is running the step charge")
+	s.see("#summary", "is in work on the step charge")
 	s.mark()
 	close(charged)
 	s.see("#summary", "is in the sleep cool off, and wakes in 3 days.")

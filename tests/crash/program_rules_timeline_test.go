@@ -265,7 +265,7 @@ func (o *flowOracle) checkRefusal(order *flowOrder, target *flowCall) {
 	case order.refusal == nil:
 	case errors.Is(order.refusal, stream.ErrUnknownJob):
 		o.require(events.has(finishBegins) || o.mayBeStopped(j) || o.mayBeDisplaced(j), j, "rewind: %v", order.refusal)
-	case strings.Contains(order.refusal.Error(), "running"): // a job is in work before its handler can say so
+	case strings.Contains(order.refusal.Error(), "in work"): // a job is in work before its handler can say so
 	case o.savedAt(j, target) > order.from:
 	case events.has(jobDies) && len(o.line(j)) > 1:
 	case events.ofLap(target.lap).has(continueBegins):

@@ -99,7 +99,7 @@ func (l *Lease) logOverrun() {
 	}
 }
 
-// Drain marks the running jobs so that a crash from now on does not count against them, and starts a commit at once. The reason is that
+// Drain marks the jobs in work so that a crash from now on does not count against them, and starts a commit at once. The reason is that
 // supervisors kill a process that takes too long to stop.
 func (limit *RunLimit) Drain() {
 	for _, l := range limit.set.byKey {

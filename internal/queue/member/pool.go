@@ -20,7 +20,7 @@ func (m *Member) NewPool(runTime time.Duration) *Pool {
 	return &Pool{member: m, limit: m.set.leases.NewRunLimit(runTime)}
 }
 
-// Drain ends the waits of all workers, for good. From now on a crash counts against none of the running jobs.
+// Drain ends the waits of all workers, for good. From now on a crash counts against none of the jobs in work.
 func (pool *Pool) Drain() {
 	s := pool.member.set
 	s.queue.Mu.Lock()

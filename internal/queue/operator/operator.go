@@ -99,7 +99,7 @@ func selector(f query.Filter) func(*ledger.Partition, jobtable.Job) bool {
 	return func(p *ledger.Partition, job jobtable.Job) bool { return query.Selects(p, all, job) }
 }
 
-// Reschedule gives a new due time to the selected jobs that are waiting: ready, scheduled, held or retrying.
+// Reschedule gives a new due time to the selected jobs that are ready, scheduled, held or retrying.
 func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time) (int64, error) {
 	f.NarrowTo(slices.Concat(rules.ReadyStates, []jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.Retrying}))
 	e := rules.Event{Kind: rules.Rescheduled, Until: rules.DueMillis(at)}

@@ -69,7 +69,7 @@ func (o *Operator) Repair(ctx context.Context, r Repair) (repeated []string, _ e
 		case r.Kind == RemoveMessage:
 			return removeMessage(p, &job, &r)
 		case job.State == jobtable.InWork:
-			return notes.Refuse("the job is running; wait for the end of its attempt, or pause the queue")
+			return notes.Refuse("the job is in work; wait for the end of its attempt, or pause the queue")
 		}
 		repeated, err = o.changeNotes(p, &job, &r)
 		return err

@@ -38,7 +38,7 @@ func (s summarizer) describe(ctx context.Context, job *tracedJob) Sentence {
 	case stream.JobReady:
 		return s.ready(job)
 	case stream.JobInWork:
-		return s.running(job)
+		return s.inWork(job)
 	case stream.JobRetrying:
 		return s.retrying(job)
 	case stream.JobHeld:
@@ -113,12 +113,12 @@ func (s summarizer) hasWorkerOf(kind string) bool {
 	return false
 }
 
-func (s summarizer) running(job *tracedJob) Sentence {
+func (s summarizer) inWork(job *tracedJob) Sentence {
 	if step := job.last(callnote.Step, jobtable.OutcomeRunning); step != nil {
-		return say("is running the step ").name(step.Name).words(", begun" + s.when(&step.Time))
+		return say("is in work on the step ").name(step.Name).words(", begun" + s.when(&step.Time))
 	}
 	if attempt := job.last(jobtable.EventAttempt, jobtable.OutcomeRunning); attempt != nil {
-		return say(fmt.Sprintf("is running attempt %d, begun%s", attempt.Count, s.when(&attempt.Time)))
+		return say(fmt.Sprintf("is in work on attempt %d, begun%s", attempt.Count, s.when(&attempt.Time)))
 	}
 	return say("is in work")
 }

@@ -24,7 +24,7 @@ func TestSentenceSaysWhatAJobWaitsFor(t *testing.T) {
 				"which waits for 2 of its 2 children, among them parts/00001, which tries again in "},
 			{"bereaved", "all:step:broken", "This job waits for its child parts/00000, which is in the sleep idle, and wakes in 3 days; " +
 				"also see parts/00001, which died "},
-			{"busy", "step:slow", "This job is running the step slow, begun "},
+			{"busy", "step:slow", "This job is in work on the step slow, begun "},
 		} {
 			s.sees(s.start(c[0], c[1]), c[2])
 		}
