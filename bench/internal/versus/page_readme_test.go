@@ -18,7 +18,9 @@ import (
 func TestReadmeTable(t *testing.T) {
 	own := measured("Runnel", Subject, 100, 110, 150)
 	own.Median[harness.Seconds] = 1.5
-	entries := []entry{own, measured("best", Peer, 100, 100, 125), measured("slow", Peer, 10, 10, 10), measured("machine", Limit, 900)}
+	best := measured("best", Peer, 100, 100, 125)
+	best.Durability = "written"
+	entries := []entry{own, best, measured("slow", Peer, 10, 10, 10), measured("machine", Limit, 900)}
 	tableOf := func(keys []string, entries []entry) (string, error) {
 		var rep report
 		for _, key := range keys {
@@ -32,7 +34,8 @@ func TestReadmeTable(t *testing.T) {
 	}
 
 	table := kit.Must(tableOf(ReadmeKeys(), entries))(t)
-	kit.Eq(t, "lines", strings.Count(table, "| 110 /s | 100 /s (best) | 1.10 (1.00 to 1.20) | 1.5 s |\n"), 6)
+	kit.Contains(t, table, "| consume | 110 /s | 100 /s (best) | 1.10 (1.00 to 1.20) | 1.5 s |\n")
+	kit.Eq(t, "lines", strings.Count(table, "(best)"), 6)
 
 	_, err := tableOf(ReadmeKeys()[1:], entries)
 	kit.Contains(t, fmt.Sprint(err), "no figure of Runnel in the row sustained/keyed")
