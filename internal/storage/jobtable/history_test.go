@@ -65,8 +65,19 @@ func (m *sideModel) endJobs() {
 	}
 }
 
+// noteKindOf gives one of the model's three jobs the kind of note that ReloadNotes takes.
+func noteKindOf(offset int64) NoteKind {
+	if offset == 2 {
+		return SlotNote
+	}
+	return HandlerNote
+}
+
 func (m *sideModel) act() {
 	offset := m.r.Int64N(3)
+	if m.r.IntN(4) == 0 {
+		kit.Must(m.table.ReloadNotes(offset))(m)
+	}
 	switch n := m.r.IntN(20); {
 	case n < 7:
 		m.endJobs()
@@ -79,7 +90,7 @@ func (m *sideModel) act() {
 		}
 		m.history = slices.DeleteFunc(m.history, func(e Ended) bool { return e.Time == oldest })
 	case n < 13:
-		note := Note{HandlerNote, fmt.Sprint(m.r.IntN(6)), fmt.Append(nil, m.r.Int())}
+		note := Note{noteKindOf(offset), fmt.Sprint(m.r.IntN(6)), fmt.Append(nil, m.r.Int())}
 		if m.r.IntN(20) == 0 {
 			note.Value = make([]byte, maxYoungNoteBytes)
 		}
@@ -171,8 +182,8 @@ func (m *sideModel) check() {
 
 	notes := map[string]string{}
 	for offset := range int64(3) {
-		for _, n := range kit.Must(m.table.Notes(offset, HandlerNote, "", math.MaxInt))(m) {
-			value, _, _ := m.table.Note(offset, HandlerNote, n.Name)
+		for _, n := range kit.Must(m.table.Notes(offset, noteKindOf(offset), "", math.MaxInt))(m) {
+			value, _, _ := m.table.Note(offset, n.Kind, n.Name)
 			kit.Eq(m, "note", value, n.Value)
 			notes[fmt.Sprint(offset, "/", n.Name)] = string(n.Value)
 		}
