@@ -6,7 +6,7 @@ import (
 	"github.com/runnelmq/runnel/bench/internal/harness"
 )
 
-// readmeLines are the lines of the README's table. Their titles must be clear to a reader who has seen no other page.
+// readmeLines are the lines of the README's table. Their titles must be clear without any other page.
 var readmeLines = []struct{ key, title string }{
 	{"sustained/keyed", "run typed jobs with an id and a key, 64 workers, synced"},
 	{"jobs/64", "run plain jobs, 64 workers, synced"},
