@@ -334,7 +334,7 @@ func (b *jobsBoot) runNow() {
 		for _, j := range jobs {
 			j.reviving = j.reviving && b.isShaky()
 			j.hurried = j.hurried || must(j) && early[j]
-			if must(j) && wasDead[j] == len(j.trace) {
+			if must(j) && wasDead[j] == len(j.trace) && !m.mayStayDead(j) {
 				j.now, j.stored, j.most, j.lastAttempt = fateOpen, fateOpen, 0, 0
 			}
 		}

@@ -406,6 +406,11 @@ func (m *jobsModel) mayHurry(j *jobModel) {
 	}
 }
 
+// mayStayDead reports whether another job of j's id may have succeeded. If that was after the death of j, RunNow leaves j dead.
+func (m *jobsModel) mayStayDead(j *jobModel) bool {
+	return slices.ContainsFunc(m.byID[j.id], func(other *jobModel) bool { return other != j && other.now.has(fateAccepted) })
+}
+
 // onEnd records the end of an engine. After a clean one, nothing is undone.
 func (m *jobsModel) onEnd(clean bool) {
 	m.crashed = m.crashed || !clean
