@@ -56,7 +56,7 @@
 //
 // # Tests
 //
-// The benchmark's own tests have a build tag, so that go test ./... does not link them: go test -tags benchtests ./bench/...
+// The benchmark's own tests have a build tag, so that go test ./... does not build them: go test -tags alltests ./bench/...
 package main
 
 import (

@@ -20,11 +20,11 @@ in_tests() (cd tests && test_only "$@")
 # The README's command. The step vet includes the checks that it would add.
 step_test() { go test -vet=off ./...; }
 
-# The short form of the suites that the README's command leaves out, and a check of the types for other systems, which needs no build.
+# The short form of all that the README's command leaves out, and a check of the types for other systems, which needs no build.
 step_short() {
   local failed=0
   in_tests ./... || failed=1
-  test_only -tags benchtests ./bench/... || failed=1
+  test_only -tags alltests -run . ./... || failed=1 # with -run, no slow test is skipped
   in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippet|TestTutorial' -long || failed=1
   in_tests ./lint -run 'TestOtherSystems|TestPeers' -long || failed=1
   return "$failed"
@@ -59,10 +59,10 @@ tagged() {
 check_module() (
   echo "$1"
   cd "$1"
-  "${@:2}" -tags benchtests ./...
+  "${@:2}" -tags alltests ./...
   packages=$(tagged)
   # shellcheck disable=SC2086 # several packages
-  [ -z "$packages" ] || "${@:2}" -tags sabotage $packages
+  [ -z "$packages" ] || "${@:2}" -tags sabotage,alltests $packages
 )
 
 # build_staticcheck prints the path of the program. The tools have a module of their own, so that programs that embed Runnel never
@@ -217,7 +217,7 @@ backlogs='^TestCancelOfReadyJobsSparesHeldOnes$/#01$|^TestTenThousandChildren$/^
 
 # race is go test with the race detector, which needs cgo. The invariants are asserted in the same run. The detector does not see
 # mapped memory, so the tests run on heap memory. With it, the scenarios of queues run on all backends.
-race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd,benchtests "$@"; }
+race() { CGO_ENABLED=1 test_only -race -tags invariants,pebblegozstd,alltests "$@"; }
 
 # The short form of a package, with the race detector. Within a package's directory, go test shows each failure at once.
 step_race() {
@@ -242,7 +242,7 @@ further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyP
 
 # The long form of a package. Where that would take most of the gate's time, it has fewer rounds, and a step of -long has all.
 step_long() {
-  local run=(test_only -tags benchtests -long -skip "$machine_tests")
+  local run=(test_only -tags alltests -long -skip "$machine_tests")
   export RUNNEL_TEST_FORM=short # no real syncs, since only simulated disks lose power here: see kit.ShortForm
   if [[ $1 == stream* ]]; then
     export CGO_ENABLED=1 # with cgo, the limits of the tests on Go's heap leave no room for pebble's caches
@@ -299,7 +299,7 @@ step_fuzz() {
   binary=$(mktemp -p "$results")
   export CGO_ENABLED=0 # no target needs it, and each link would take longer
   cd "$1"
-  test_only -c -o "$binary" -tags benchtests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" . || return
+  test_only -c -o "$binary" -tags alltests -ldflags=-w -gcflags "$(go list -m)/...=$compiler_flags -d=libfuzzer" . || return
   for target in $(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' ./*_test.go); do
     fuzz "$binary" "$target" || failed=1
   done

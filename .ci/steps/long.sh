@@ -27,7 +27,7 @@ size() {
 # verbose takes flags for go test, and prints what the tests log. A trial may run beside other steps, so it leaves out the
 # tests that disturb others.
 verbose() {
-  test_only -v -timeout 0 -skip "$(size '^$' "$machine_tests")" "$@" | grep --line-buffered -Ev '^ *=== |^ +--- PASS'
+  test_only -v -timeout 0 -tags alltests -skip "$(size '^$' "$machine_tests")" "$@" | grep --line-buffered -Ev '^ *=== |^ +--- PASS'
 }
 
 # long takes the directory of a package, a pattern of tests, a scale, and flags. The scale 50:0.1 means 50, and 0.1 in a trial.
@@ -54,14 +54,14 @@ step_kafkadump() { crash TestKafkaDump 1 -kafkadump; }
 step_soak() { crash TestSoak 1 -soak "${SOAK:-$(size 30m 15s)}"; }
 
 step_invariants() {
-  local flags=(-p 1 -timeout 0 -tags invariants -skip "$(size '^$' "$machine_tests")")
+  local flags=(-p 1 -timeout 0 -tags invariants,alltests -skip "$(size '^$' "$machine_tests")")
   test_only "${flags[@]}" ./log ./stream ./stream/tests/... ./internal/... -long="$(size true false)"
   (cd tests && test_only "${flags[@]}" ./crash -long="$(size true false)")
 }
 
-# With -run, the scenarios of queues use all backends. The other suites in tests start the go command, or have no short form.
+# With -run, no slow test is skipped. The other suites in tests start the go command, or have no short form.
 step_jitter() {
-  local flags=(-p 6 -timeout 0 -count "$(size 10 1)" -run . -tags benchtests)
+  local flags=(-p 6 -timeout 0 -count "$(size 10 1)" -run . -tags alltests)
   .ci/jitter "${flags[@]}" ./...
   (cd tests && ../.ci/jitter "${flags[@]}" ./crash)
 }
@@ -88,7 +88,7 @@ step_fuzzing() {
 
 step_leakprofile() { test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
-step_nojsonv2() { GOEXPERIMENT=nojsonv2 test_only ./internal/base/exactjson ./stream/state ./stream/job; }
+step_nojsonv2() { GOEXPERIMENT=nojsonv2 test_only -run . ./internal/base/exactjson ./stream/state ./stream/job; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 
@@ -246,7 +246,7 @@ step_allsystems() {
   export CGO_ENABLED=0 GOFLAGS=-trimpath
   for target in darwin/arm64 windows/amd64 linux/386; do
     echo "$target"
-    GOOS=${target%/*} GOARCH=${target#*/} go vet -tags benchtests ./...
+    GOOS=${target%/*} GOARCH=${target#*/} go vet -tags alltests ./...
     GOOS=${target%/*} GOARCH=${target#*/} go vet -C tests ./...
   done
   GOOS=freebsd GOARCH=amd64 go vet ./internal/storage/vfs

@@ -67,7 +67,7 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
-      - run: go test -run . -tags benchtests ./... # with -run, the scenarios of queues use all backends
+      - run: go test -run . -tags alltests ./... # with -run, no slow test is skipped
       - run: go test -C tests ./...
 
   newest-go:
@@ -80,7 +80,7 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: stable
-      - run: go test -run . -tags benchtests ./... # with -run, the scenarios of queues use all backends
+      - run: go test -run . -tags alltests ./... # with -run, no slow test is skipped
       - run: go test -C tests ./...
 
   next-go:

@@ -25,6 +25,7 @@ func TestUsage(t *testing.T) { newFixture(t, closed, fillOrders).transcript("usa
 
 // Every command has examples, and their flags exist.
 func TestExamplesParse(t *testing.T) {
+	kit.Slow(t)
 	newRoot := func() *cobra.Command { return newApp(t.Context(), nil, io.Discard, io.Discard).rootCommand() }
 	for todo := newRoot().Commands(); len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
 		examples := strings.Split(todo[0].Example, " runnel ")[1:]
@@ -49,6 +50,7 @@ func TestExamplesParse(t *testing.T) {
 
 // Commands that read change no file, and do not keep the owner's program from starting.
 func TestReadersLeaveNoTrace(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, fillQueue)
 	files := func() (all string) {
 		kit.Check(t, filepath.Walk(f.tmp, func(name string, info fs.FileInfo, err error) error {

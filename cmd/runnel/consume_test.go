@@ -48,6 +48,7 @@ func (f *fixture) background(line string, stdin io.Reader) (next func() string, 
 
 // --follow prints each new record once it has committed, without waiting for more, until Ctrl-C.
 func TestConsumeFollows(t *testing.T) {
+	kit.Slow(t)
 	for _, m := range []mode{beside, socket} {
 		f := newFixture(t, m, fillOrders)
 		p := kit.Must(f.engine.NewProducer(t.Context(), stream.ProducerConfig{TransactionalID: "follower"}))(t)

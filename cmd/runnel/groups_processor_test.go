@@ -153,6 +153,7 @@ func TestExplainOfAProcessor(t *testing.T) {
 // A healthy processor and its standby log no warning, and leave each figure that an alert watches at 0. Their paused members stay at the
 // first offset, and must not count as skipping the records that are removed behind the processor.
 func TestHealthyProcessorRaisesNoAlert(t *testing.T) {
+	kit.Slow(t)
 	onBothClients(t, func(t *testing.T, e *stream.Engine, c stream.Client, log *kit.Log) {
 		for range 2 {
 			streamtest.Go(t, newLoggingCounter(t, c, log.Logger()).Run)

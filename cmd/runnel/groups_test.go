@@ -77,6 +77,7 @@ func fillTransactions(t *testing.T, e *stream.Engine) {
 
 // --shift-by skips the record that consume shows as the group's next, whatever markers lie before it.
 func TestGroupsShiftCountsRecords(t *testing.T) {
+	kit.Slow(t)
 	ownedTranscripts(t, "groups.shift", fillTransactions)
 }
 
@@ -91,6 +92,7 @@ func TestGroupsSeeAllPartitions(t *testing.T) {
 
 // A reset sets the unused partitions of a large topic too. Of a huge one it says how many it leaves out.
 func TestGroupsResetUnusedPartitions(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, nil)
 	const reset = "groups reset $DIR --to-earliest --execute "
 	for _, c := range []struct {

@@ -60,6 +60,7 @@ func TestQueueReset(t *testing.T) { ownedTranscripts(t, "queues.reset", fillHook
 
 // Each input format can give ids, and the queue acts on them and on due times.
 func TestProduceJobs(t *testing.T) {
+	kit.Slow(t)
 	ownedTranscripts(t, "produce.jobs", fillEmptyQueue)
 }
 
@@ -135,6 +136,7 @@ func TestWorkflows(t *testing.T) { ownedTranscripts(t, "workflows", fillWorkflow
 
 // The commands say what a workflow waits for, and repair it. One that would change nothing fails.
 func TestRepairs(t *testing.T) {
+	kit.Slow(t)
 	ownedTranscripts(t, "repairs", fillRepairs)
 }
 

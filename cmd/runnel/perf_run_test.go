@@ -16,6 +16,7 @@ import (
 
 // A run works on a directory, a Runnel server and Kafka in turn, and leaves each as it was.
 func TestPerfRun(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, fillOrders)
 		client := f.connect("test", false)

@@ -36,6 +36,7 @@ func TestPerf(t *testing.T) { transcripts(t, "perf", fillOrders, measurementMask
 
 // Command lines of Kafka's tools work on a Runnel server and on Kafka, or are refused with what to use.
 func TestPerfTakesKafkasCommandLines(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, fillOrders)
 		for pair := range slices.Chunk(measurementMasks, 2) {
@@ -157,6 +158,7 @@ func (c watchedConn) Write(b []byte) (int, error) {
 
 // Each command sends the level of acks that it was given. A transaction and an ordinary program keep acks=all.
 func TestPerfSendsItsAcks(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, nil)
 		requests := f.watchProduceRequests()
@@ -185,6 +187,7 @@ func TestPerfSendsItsAcks(t *testing.T) {
 }
 
 func TestPerfReadsFlagsAsKafkaDoes(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, nil)
 		requests := f.watchProduceRequests()

@@ -39,6 +39,7 @@ func produceRows(t *testing.T, e *stream.Engine, rows, skipped string) string {
 
 // The advice of each error continues the import, so that each row is stored once, and the rows of a key keep their order.
 func TestProduceContinuesAfterAFullDisk(t *testing.T) {
+	kit.Slow(t)
 	const count = 3000
 	rows := "key,number,padding\n"
 	for i := range count {

@@ -28,6 +28,7 @@ func fillQueue(t *testing.T, e *stream.Engine) {
 func TestQueues(t *testing.T) { transcripts(t, "queues", fillQueue) }
 
 func TestListingsOfAllQueues(t *testing.T) {
+	kit.Slow(t)
 	ownedTranscripts(t, "queues.all", fillTwoQueues)
 }
 

@@ -48,6 +48,7 @@ func FuzzParseKeys(f *testing.F) {
 
 // Each command takes keys from a file or the environment, the first key encrypts, and no output has a key (R7).
 func TestRemoteKeys(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, fillOrders)
 	for name, text := range map[string]string{
 		"old": oldKey, "new": newKey, "both": newKey + "\n" + oldKey, "short": oldKey + " " + newKey[1:], "empty": "\n",

@@ -108,6 +108,7 @@ func TestRemoteStatus(t *testing.T) {
 
 // With Sync, a long input waits for the store once.
 func TestProduceWaitsForOneUpload(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, nil)
 	store := memstore.New()
 	view := store.View()

@@ -26,6 +26,7 @@ func (r *running) awaitMetric(line string) {
 
 // A device takes records while its cluster is away, and sends them later with a login. It stores its progress when it is interrupted.
 func TestServeForwards(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, nil)
 	writeCertificate(t, filepath.Join(f.tmp, "pem"))
 	t.Setenv(passwordVariable, "secret")

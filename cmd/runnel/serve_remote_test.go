@@ -119,6 +119,7 @@ func unusedAddress(t *testing.T) (address string) {
 
 // A standby shows its download, is alive but takes no clients, and serves once the writer has ended.
 func TestServeStandsBy(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	writer := f.serveRemote("$DIR --remote-lease 1h --remote-sync --remote-rank 3")
 	writer.await(listening)
@@ -151,6 +152,7 @@ func TestServeStandsBy(t *testing.T) {
 
 // Commands refuse a standby's directory, and call it no damage while that runs. A signal ends the wait with success.
 func TestCommandsOnAStandby(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	f.expect("backup $DIR $TMP/backup", 0)
 	f.serveRemote("$DIR --remote-lease 1h").await(listening)
@@ -178,6 +180,7 @@ func TestCommandsOnAStandby(t *testing.T) {
 // A higher rank ends the writer with success, and gets what a command has written while no program ran. An instance
 // with a mistake in its flags does not take over.
 func TestServeHandsOver(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	f.run("produce $DIR orders", "jam\n")
 	old := f.serveRemote("$DIR")
@@ -195,6 +198,7 @@ func TestServeHandsOver(t *testing.T) {
 
 // With --remote-stay the old server stands by after a handover, and serves on its ports again when the new one has ended.
 func TestServeStays(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	address := unusedAddress(t)
 	old := f.serveRemote("$DIR --remote-name shop --remote-stay --remote-lease 3s --web 127.0.0.1:0 --listen " + address)
@@ -264,6 +268,7 @@ func TestServeFailsToRelease(t *testing.T) {
 
 // A fenced server fails. Its next start moves its data aside, where commands ignore it unless it is named.
 func TestServeIsFenced(t *testing.T) {
+	kit.Slow(t)
 	f := newRemoteFixture(t)
 	old := f.serveRemote("$DIR --remote-lease 1s")
 	old.await(listening)

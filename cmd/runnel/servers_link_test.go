@@ -55,6 +55,7 @@ func TestPerfNamesTheSettingForADistantBroker(t *testing.T) {
 
 // Each command has more to send than the link carries within a producer's DeliveryTimeout.
 func TestCommandsGetThroughASlowLink(t *testing.T) {
+	kit.Slow(t)
 	for _, rate := range []int{128 * slowlink.Kbit, slowlink.Mbit} {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			if rate == slowlink.Mbit {

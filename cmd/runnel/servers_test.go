@@ -70,6 +70,7 @@ var takesServers = regexp.MustCompile(`^\$ runnel (queues|schedules|produce) .*\
 
 // Each command of the transcripts says and does the same with --servers as with a directory, while no worker is up.
 func TestServersActAsADirectory(t *testing.T) {
+	kit.Slow(t)
 	for name, fill := range map[string]func(*testing.T, *stream.Engine){
 		"jobs": fillHooks, "queues.reset": fillHooks, "queues": fillQueue, "queues.all": fillTwoQueues, "workflows": fillWorkflow,
 		"repairs": fillRepairs, "schedules": fillSchedules, "produce.jobs": fillEmptyQueue,
@@ -117,6 +118,7 @@ func compareWithDirectory(t *testing.T, transcript string, isKafka bool, fill fu
 
 // The commands name the keeper and the workers, and reach the jobs that those hold.
 func TestServersWithWorkers(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, fillHooks)
 		keeper := map[bool]string{false: "the server", true: "none, since no instance has the queue open"}[isKafka]
@@ -147,6 +149,7 @@ func TestServersWithWorkers(t *testing.T) {
 
 // The kinds of each worker are shown as text, also those of the server's own program.
 func TestServersNameTheKinds(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, nil)
 		work := func(c stream.Client, kinds ...string) (stop func()) {
@@ -175,6 +178,7 @@ func TestServersNameTheKinds(t *testing.T) {
 
 // A queue whose state is lost hides no other, and can be deleted.
 func TestServersWithALostQueue(t *testing.T) {
+	kit.Slow(t)
 	atTestTime(t, func(t *testing.T) {
 		f := newServers(t, true, fillTwoQueues)
 		kit.Check(t, f.connect("admin", false).Admin().DeleteTopic(t.Context(), "_runnel.first.state"))
@@ -188,6 +192,7 @@ func TestServersWithALostQueue(t *testing.T) {
 
 // A share group shows its backlog and can be reset and deleted. The other commands say what it lacks. Mistakes are named.
 func TestServersWithAShareGroup(t *testing.T) {
+	kit.Slow(t)
 	atTestTime(t, func(t *testing.T) {
 		f := newServers(t, true, fillTwoQueues)
 		c := f.connect("old", false)

@@ -18,6 +18,7 @@ import (
 )
 
 func TestStateChanges(t *testing.T) {
+	kit.Slow(t)
 	ownTemporaryDirectory(t)
 	replay := func(f *fixture, rewrite bool) {
 		f.mask(`--servers BROKER`, "DIR")
@@ -61,6 +62,7 @@ func TestStateOutputCanBeImported(t *testing.T) {
 
 // Rows that are larger than all buffers cross the socket, and a program decodes them. A bad line among them changes nothing.
 func TestImportedRowsDecode(t *testing.T) {
+	kit.Slow(t)
 	type account struct {
 		ID, Cents int64
 		Zip       string

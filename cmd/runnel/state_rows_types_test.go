@@ -12,6 +12,7 @@ import (
 
 // A column of CSV and a field of JSON get the same value.
 func TestImportWithTypes(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, socket, nil)
 	const line = "state import $DIR p --table t --key-field id --replace --force --types v="
 	for _, c := range []struct{ typeAndFlags, text, want string }{

@@ -134,6 +134,7 @@ func TestShardsGuide(t *testing.T) {
 
 // The errors lead from a program with more shards to a state that it accepts.
 func TestShardsAdviceToSplit(t *testing.T) {
+	kit.Slow(t)
 	withShardedMeter(t, 1, func(t *testing.T, m *shardedMeter) {
 		m.withEngine(func() { m.sendRound(m.engine) })
 		m.shards = 2
@@ -160,6 +161,7 @@ func (m *shardedMeter) retryDeadLetters(flags string) {
 
 // The advice moves the keys for another partitioner, and the command can produce for that one.
 func TestShardsAdviceOnPartitioner(t *testing.T) {
+	kit.Slow(t)
 	withShardedMeter(t, 2, func(t *testing.T, m *shardedMeter) {
 		m.partitioner = stream.CRC32Partitioner()
 		lines := m.commandsAfter(m.refusal(), "to move the keys")
@@ -181,6 +183,7 @@ func TestShardsAdviceOnPartitioner(t *testing.T) {
 
 // After each mishap and its way out, all shards go on exactly, also without their caches.
 func TestShardsRecover(t *testing.T) {
+	kit.Slow(t)
 	for name, mishap := range map[string]func(*testing.T, *shardedMeter){
 		"topics delete": func(_ *testing.T, m *shardedMeter) {
 			m.follow(m.expect("topics delete $DIR _runnel_state.meter", 0, "one cache of each shard"), "the state back")
@@ -218,6 +221,7 @@ func TestShardsRecover(t *testing.T) {
 
 // On the cluster, each shard goes on at its first unread record, although the offsets have changed.
 func TestShardsMove(t *testing.T) {
+	kit.Slow(t)
 	withShardedMeter(t, 3, func(t *testing.T, m *shardedMeter) {
 		m.goesOn()
 		var network kfake.VirtualNetwork
@@ -237,6 +241,7 @@ func TestShardsMove(t *testing.T) {
 
 // The commands cover all shards, and name them. What scan prints can be imported as rows.
 func TestShardsLooks(t *testing.T) {
+	kit.Slow(t)
 	withShardedMeter(t, 2, func(t *testing.T, m *shardedMeter) {
 		kit.Contains(t, m.record("produce $DIR events --partition 1", "bad\n"), "1 record")
 		m.goesOn()

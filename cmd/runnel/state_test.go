@@ -68,6 +68,7 @@ func (f *fixture) useServers() *fixture {
 
 // The commands show the same wherever the state is, and whether or not its processor runs.
 func TestStateLooks(t *testing.T) {
+	kit.Slow(t)
 	ownTemporaryDirectory(t)
 	replay := func(f *fixture, rewrite bool) {
 		f.mask(`(?m)^\d+ +|"offset":\d+`, "N       ")

@@ -31,6 +31,7 @@ func fillUnusualKeys(t *testing.T, e *stream.Engine) {
 
 // The keys that consume prints are found again, however their file was saved.
 func TestEraseReadsWhatConsumePrints(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, socket, fillUnusualKeys)
 	list := strings.ReplaceAll(f.expect("consume $DIR people --print-key", 0), "\tsecret", "")
 	windows := strings.ReplaceAll(list, "\n", "\r\n")
@@ -61,6 +62,7 @@ func TestEraseOfAPastedKey(t *testing.T) {
 
 // With --servers the keys without a value are named too, although the values of the others are still there.
 func TestEraseOnServers(t *testing.T) {
+	kit.Slow(t)
 	onEachServer(t, func(t *testing.T, isKafka bool) {
 		f := newServers(t, isKafka, fillUnusualKeys)
 		const erase = "topics erase --servers $BROKER people "

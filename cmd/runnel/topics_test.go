@@ -136,6 +136,7 @@ func TestTopicsAlterCountsCompactionLag(t *testing.T) {
 
 // No command takes memory for the unused partitions of a topic, and the error for too many names the limit.
 func TestMillionPartitions(t *testing.T) {
+	kit.Slow(t)
 	for _, m := range []mode{closed, socket} {
 		f := newFixture(t, m, nil)
 		for _, c := range []struct{ command, stdin, want string }{

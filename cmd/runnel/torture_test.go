@@ -138,6 +138,7 @@ func TestTortureFindsALoss(t *testing.T) {
 }
 
 func TestTorturePassesAndCountsRepeats(t *testing.T) {
+	kit.Slow(t)
 	f := newTortureFixture(t)
 	stdout, stderr, status := f.run("placeholder broker={broker}", append(quick, "--max-runs", "2")...)
 	kit.Eq(t, "exit status after "+stdout+stderr, status, 0)
@@ -245,6 +246,7 @@ func TestTortureLeavesNothingBehind(t *testing.T) {
 }
 
 func TestTortureErrors(t *testing.T) {
+	kit.Slow(t)
 	f := newTortureFixture(t)
 	for want, flags := range map[string][]string{
 		"exits again and again: exit status 3\nIts last output:\nno \\x1b[2Jsettings": {"--output", "out"},

@@ -17,6 +17,7 @@ func openTxn(t *testing.T, e *stream.Engine, id string) stream.Txn {
 
 // Ended transactions are listed, and aborting them changes nothing.
 func TestTxns(t *testing.T) {
+	kit.Slow(t)
 	transcripts(t, "txns", func(t *testing.T, e *stream.Engine) {
 		fillOrders(t, e)
 		kit.Check(t, openTxn(t, e, "paid").Commit(t.Context()))

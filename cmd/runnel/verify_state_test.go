@@ -185,6 +185,7 @@ func TestLostStateIsReportedUntilMended(t *testing.T) {
 
 // A ledger that starts after its last commit was lost sets its cache aside, and logs the commands that mend it.
 func TestLostLastCommitIsMendedAfterARestart(t *testing.T) {
+	kit.Slow(t)
 	b := newBank(t)
 	b.flip("account", 1)
 	b.want("repair $DIR --apply", 0, true)
@@ -194,6 +195,7 @@ func TestLostLastCommitIsMendedAfterARestart(t *testing.T) {
 
 // A marker that the repair writes again, and a value that was overwritten, are no loss.
 func TestHarmlessDamageOfAStateTopic(t *testing.T) {
+	kit.Slow(t)
 	for name, damage := range map[string]func(b *bank){
 		"middle marker":        func(b *bank) { b.flip("", 0.5) },
 		"last marker":          func(b *bank) { b.flip("", 1) },
@@ -222,6 +224,7 @@ func TestHarmlessDamageOfAStateTopic(t *testing.T) {
 
 // A repair that gives up nothing does not forget the loss of an earlier one.
 func TestLostStateOutlastsAnotherRepair(t *testing.T) {
+	kit.Slow(t)
 	b := newBank(t)
 	b.flip("account", 1)
 	b.want("repair $DIR --apply", 0, true)
@@ -233,6 +236,7 @@ func TestLostStateOutlastsAnotherRepair(t *testing.T) {
 
 // Records that were deleted from a state topic are a loss too.
 func TestDeletedStateRecordsAreReported(t *testing.T) {
+	kit.Slow(t)
 	for name, offset := range map[string]int64{"some": 30, "all": -1} {
 		t.Run(name, func(t *testing.T) {
 			b := newBank(t)

@@ -97,6 +97,7 @@ func TestWeb(t *testing.T) {
 
 // The page finds a processor's key and knows its lag, even beside a program that cannot be asked.
 func TestWebShowsAProcessor(t *testing.T) {
+	kit.Slow(t)
 	for _, m := range []mode{closed, socket, beside} {
 		t.Run(string(m), func(t *testing.T) {
 			p := newFixture(t, m, fillTill).servePage("web $DIR")
@@ -154,6 +155,7 @@ func TestWebWithoutSocket(t *testing.T) {
 
 // When a program starts or stops, the page's next response reflects that.
 func TestWebFollowsThePrograms(t *testing.T) {
+	kit.Slow(t)
 	f := newFixture(t, closed, fillQueue)
 	p := f.servePage("web $DIR")
 	p.shows("", closedNote)
@@ -206,6 +208,7 @@ func TestWebLetsProgramsStart(t *testing.T) {
 
 // Both commands need the token, which is new each time, and allow changes only with their flag.
 func TestWebGuards(t *testing.T) {
+	kit.Slow(t)
 	tokens := map[string]bool{}
 	for line, flag := range map[string]string{
 		"web $DIR": " --allow-changes",
@@ -232,6 +235,7 @@ func TestWebGuards(t *testing.T) {
 
 // Behind a proxy, the refusal names the flag that helps, and the token is still needed.
 func TestWebBehindAProxy(t *testing.T) {
+	kit.Slow(t)
 	const origin = "http://ops.example.com"
 	proxy := func(origin, host string) func(*http.Request) {
 		return func(r *http.Request) {

@@ -247,6 +247,7 @@ func TestSchedulerAdoptsItsTopic(t *testing.T) {
 // On Kafka, the short retention of tombstones that release 6 has set is raised. Where that is not allowed, or an operator has chosen
 // the value, the features run and warn.
 func TestTombstonesOfExistingTopics(t *testing.T) {
+	kit.Slow(t)
 	released := map[string]string{processorTopic: "900000", outboxTopic: "60000"}
 	chosen := map[string]string{processorTopic: "3600000", outboxTopic: "3600000", sequenceStore.Topic: "3600000"}
 	long := map[string]string{processorTopic: "604800000", outboxTopic: "604800000", schedulerTopic: "604800000"}

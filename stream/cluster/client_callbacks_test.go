@@ -122,6 +122,7 @@ const closeLimit = 70 * time.Second
 
 // While a callback blocks, every other call returns within its limit (F17).
 func TestBlockedCallbackHoldsUpNoCall(t *testing.T) {
+	kit.Slow(t)
 	atEachCallbackPlace(t, func(t *testing.T, c stream.Client, place string) {
 		p := startCallbackProgram(t, c, place, func(*callbackProgram) { <-t.Context().Done() })
 		const limit = 5 * time.Second
@@ -160,6 +161,7 @@ func TestBlockedCallbackHoldsUpNoClose(t *testing.T) {
 
 // A callback can close anything, or end its goroutine, and waits for no timeout (F17).
 func TestCallbackThatClosesOrExits(t *testing.T) {
+	kit.Slow(t)
 	ctx := context.Background()
 	for name, act := range map[string]func(*callbackProgram){
 		"Flush":          func(p *callbackProgram) { _ = p.producer.Flush(ctx) },

@@ -38,6 +38,7 @@ func TestFarSchedulerEnqueuesABacklog(t *testing.T) {
 }
 
 func TestFarSchedulerNamesAChangeThatIsTooLarge(t *testing.T) {
+	kit.Slow(t)
 	onLink(t, slowlink.Config{Rate: slowest, RoundTrip: roundTrip}, func(ctx context.Context, t *testing.T, b *farBroker) {
 		s := openScheduler(ctx, t, b.client)
 		kit.Says(t, s.Set(ctx, dailyJobs(120)...), stream.ErrTxnAborted, "fewer jobs")

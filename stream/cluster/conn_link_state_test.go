@@ -49,6 +49,7 @@ func requireBlobs(ctx context.Context, t *testing.T, p *state.Processor, want in
 }
 
 func TestFarProcessorCommitsABacklog(t *testing.T) {
+	kit.Slow(t)
 	for _, count := range kit.Size([]int{1}, []int{1, 8}) {
 		onSlowLinks(t, func(ctx context.Context, t *testing.T, b *farBroker) {
 			records := kit.Size(400, 2000)
@@ -63,6 +64,7 @@ func TestFarProcessorCommitsABacklog(t *testing.T) {
 }
 
 func TestFarTimersShrinkAndGrow(t *testing.T) {
+	kit.Slow(t)
 	onLink(t, slowlink.Config{Rate: fast, RoundTrip: roundTrip}, func(ctx context.Context, t *testing.T, b *farBroker) {
 		create(t, b.Engine, "out", 1)
 		p := kit.Must(state.New(b.client, farConfig(t)))(t)
@@ -183,6 +185,7 @@ func TestFarProcessorLoadsStateAndLookups(t *testing.T) {
 }
 
 func TestFarImportAndExport(t *testing.T) {
+	kit.Slow(t)
 	onSlowLinks(t, func(ctx context.Context, t *testing.T, b *farBroker) {
 		source := streamtest.New(t)
 		keys := kit.Size(130, 600)
@@ -202,6 +205,7 @@ func TestFarImportAndExport(t *testing.T) {
 
 // The first call can fail with its transaction, as an Update does.
 func TestFarErase(t *testing.T) {
+	kit.Slow(t)
 	onSlowLinks(t, func(ctx context.Context, t *testing.T, b *farBroker) {
 		storeBlobs(ctx, t, b.Engine, 130, 10_000, 1)
 		p := kit.Must(state.New(b.client, farConfig(t)))(t)

@@ -89,6 +89,7 @@ func requireAtReceipts(t *testing.T, e *stream.Engine, rs []stream.Record, resul
 }
 
 func TestProducerFillsASlowLink(t *testing.T) {
+	kit.Slow(t)
 	for name, cfg := range map[string]stream.ProducerConfig{
 		"plain": {}, "lingering": {Linger: time.Second}, "compressed": {Compression: stream.CompressionLZ4}, "named": {Name: "n"},
 	} {
@@ -117,6 +118,7 @@ func (b *farBroker) warmUp(t *testing.T, p stream.Producer) {
 
 // A batch that has timed out is written once, whether it is lost, arrives after its first piece, or arrives before it.
 func TestBatchesShrinkAndGrow(t *testing.T) {
+	kit.Slow(t)
 	for _, ignoresResets := range []bool{false, true} {
 		for _, records := range []int{165, 400} { // the link carries 160 before the timeout
 			behindLink(t, slowlink.Config{Rate: fast, Buffer: 4 << 20, IgnoresResets: ignoresResets}, func(t *testing.T, b *farBroker) {
@@ -161,6 +163,7 @@ func readSlowly(t *testing.T, c stream.Consumer, n int) (rs []stream.Record) {
 }
 
 func TestConsumerFillsASlowLink(t *testing.T) {
+	kit.Slow(t)
 	for rate, records := range map[int]int{slowest: kit.Size(1000, 10_000), 10 * slowlink.Mbit: kit.Size(10_000, 100_000)} {
 		behindLink(t, slowlink.Config{Rate: rate}, func(t *testing.T, b *farBroker) {
 			create(t, b.Engine, "t", 16)
@@ -194,6 +197,7 @@ func TestFetchesShrinkAndGrow(t *testing.T) {
 
 // A producer connects again 20 s after its request, and a consumer 10 s after the last byte, whatever the link's speed.
 func TestDeadConnectionIsNoticed(t *testing.T) {
+	kit.Slow(t)
 	for _, rate := range []int{slowest, 10 * slowlink.Mbit} {
 		behindLink(t, slowlink.Config{Rate: rate, Buffer: 4 << 20}, func(t *testing.T, b *farBroker) {
 			closed := make(chan time.Time, 100)
@@ -268,6 +272,7 @@ func TestDeliveryTimeoutHoldsOnASlowLink(t *testing.T) {
 
 // A program that offers more than the link carries loses the rest to DeliveryTimeout, but not what the link does carry.
 func TestOverloadedProducerMakesProgress(t *testing.T) {
+	kit.Slow(t)
 	for _, partitions := range kit.Size([]int{16}, []int{1, 16, 200}) {
 		behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
 			create(t, b.Engine, "t", partitions)
@@ -285,6 +290,7 @@ func TestOverloadedProducerMakesProgress(t *testing.T) {
 
 // Eight clients share the link, and none of them knows of the others.
 func TestClientsShareASlowLink(t *testing.T) {
+	kit.Slow(t)
 	behindLink(t, slowlink.Config{Rate: slowest}, func(t *testing.T, b *farBroker) {
 		var clients sync.WaitGroup
 		for i := range 8 {

@@ -333,6 +333,7 @@ var hiddenQueueScenarios = map[string]func(s *sharedTopic){
 
 // A queue deletes no record that another needs, although its rights hide that queue's topics. It still deletes all others.
 func TestHiddenQueues(t *testing.T) {
+	kit.Slow(t)
 	for name, scenario := range hiddenQueueScenarios {
 		t.Run(name, func(t *testing.T) {
 			onSecureFake(t, func(t *testing.T, b *secureBroker) { scenario(b.newSharedTopic(t)) })
@@ -342,6 +343,7 @@ func TestHiddenQueues(t *testing.T) {
 
 // A hidden queue that runs only for minutes shows its topics between two attempts to delete.
 func TestHiddenQueueThatRunsBriefly(t *testing.T) {
+	kit.Slow(t)
 	onSecureFake(t, func(t *testing.T, b *secureBroker) {
 		s := b.newSharedTopic(t)
 		kit.Check(s, s.openTheirs(s.elsewhere).Close())
@@ -363,6 +365,7 @@ func TestHiddenQueueThatRunsBriefly(t *testing.T) {
 
 // A queue that is deleted after days of rest looks like one whose group has expired. The warning's advice needs no further right.
 func TestHiddenQueueThatIsDeletedLate(t *testing.T) {
+	kit.Slow(t)
 	onSecureFake(t, func(t *testing.T, b *secureBroker) {
 		s := b.newSharedTopic(t)
 		s.groupRetention = 10 * time.Second

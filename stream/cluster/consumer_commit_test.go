@@ -66,6 +66,7 @@ func TestPanicDoesNotCommitTheLastPoll(t *testing.T) {
 
 // Automatic commits come every CommitInterval, also in the middle of a fetch and of a long wait (E4).
 func TestAutomaticCommitsKeepTheirInterval(t *testing.T) {
+	kit.Slow(t)
 	inVirtualTime(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 1)
 		fill(t, c, tp("t", 0), 0, 250)

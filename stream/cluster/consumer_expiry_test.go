@@ -59,6 +59,7 @@ func committedText(t *testing.T, co stream.Consumer) string {
 // A consumer with Assign restores the offsets that Kafka expires because the group's members have left long ago. kfake does not count
 // that way, so another client's DeleteGroup stands for the expiry.
 func TestAssignRestoresExpiredOffsets(t *testing.T) {
+	kit.Slow(t)
 	type run struct {
 		*testing.T
 		k          *kfake.Cluster

@@ -97,6 +97,7 @@ func TestResetLatestCountsFromTheSubscription(t *testing.T) {
 
 // A response that decodes to far more than MaxBytes is not kept in memory whole.
 func TestPollKeepsLittleOfALargeResponse(t *testing.T) {
+	kit.Slow(t)
 	inVirtualTime(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		create(t, c, "t", 1)
 		p := newProducer(t, c, stream.ProducerConfig{Compression: stream.CompressionSnappy})

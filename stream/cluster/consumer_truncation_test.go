@@ -158,6 +158,7 @@ var waysToCommit = map[string]func(t *testing.T, c stream.Client, co stream.Cons
 
 // A commit keeps an epoch only if that is known to reach its offset, whatever the consumer has read.
 func TestCommitSendsNoStaleEpoch(t *testing.T) {
+	kit.Slow(t)
 	for name, commit := range waysToCommit {
 		t.Run(name, func(t *testing.T) {
 			onThreeEpochs(t, func(t *testing.T, k *kfake.Cluster, c stream.Client, rs []stream.Record) {

@@ -25,6 +25,7 @@ func TestFullQueuesRefuseAnOlderRunnel(t *testing.T) {
 
 // While one broker still shows the topics, no job is dropped and no worker stops. Leaders move meanwhile.
 func TestFullQueueOutlastsStaleBrokers(t *testing.T) {
+	kit.Slow(t)
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		ctx := t.Context()
 		o := cluster.Options{FullQueues: true, Dial: dial, CacheDir: t.TempDir()}

@@ -20,6 +20,7 @@ import (
 // A queue runs on a cluster that cannot delete records. It warns when it is opened if the cluster lacks the request, and once more
 // when the request is first refused.
 func TestFullQueueWithoutDeleteRecords(t *testing.T) {
+	kit.Slow(t)
 	const warning = "does not support DeleteRecords"
 	without := kversion.Stable()
 	without.SetMaxKeyVersion(int16(kmsg.DeleteRecords), -1)

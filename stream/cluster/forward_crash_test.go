@@ -180,6 +180,7 @@ func TestForwardUnderFaults(t *testing.T) {
 
 // Neither an outage of any length nor a clean stop in the middle of a backlog repeats a record.
 func TestForwardRepeatsNothingWithoutACrash(t *testing.T) {
+	kit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		hub := streamtest.Kafka(t)
 		create(t, hub.Engine, "t", 3)
@@ -225,6 +226,7 @@ func TestForwardFromCopiesOfAnImage(t *testing.T) {
 
 // A commit has room for the sources of 64 starts.
 func TestForwardAfterManyStartsOffline(t *testing.T) {
+	kit.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		hub := streamtest.Kafka(t)
 		d := newDevice(t, "a", hub, vfs.NewSim(1))

@@ -63,6 +63,7 @@ func awaitForwarder(t *testing.T, e *stream.Engine, what string, holds func(stre
 }
 
 func TestForwardStartsOfflineAndKeepsRecordsWhole(t *testing.T) {
+	kit.Slow(t)
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
 		b.link.SetDown(true)
@@ -150,6 +151,7 @@ func TestForwardChoosesPartitions(t *testing.T) {
 
 // The receiver gets more partitions while the device is offline, with a batch that waits or without one.
 func TestForwardFollowsASplit(t *testing.T) {
+	kit.Slow(t)
 	for _, hasBatch := range []bool{true, false} {
 		behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 			e := streamtest.New(t)
@@ -196,6 +198,7 @@ func TestForwardRepeatsNothingAfterASplit(t *testing.T) {
 
 // A backlog fills the link, and does not keep a record of another topic waiting.
 func TestForwardBehindABacklog(t *testing.T) {
+	kit.Slow(t)
 	rate := kit.Size(slowest, 10*slowlink.Mbit)
 	behindLink(t, slowlink.Config{Rate: rate}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
@@ -275,6 +278,7 @@ func TestForwardWaitsForAMissingRight(t *testing.T) {
 
 // A forwarder is a reader for the bound of its topic. It waits while the receiver is full, which so fills the sender too.
 func TestForwardPassesBackpressureOn(t *testing.T) {
+	kit.Slow(t)
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
 		create(t, b.Engine, "t", 1)
@@ -296,6 +300,7 @@ func TestForwardPassesBackpressureOn(t *testing.T) {
 }
 
 func TestForwardDeadLetters(t *testing.T) {
+	kit.Slow(t)
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
 		limits := map[string]string{"max.message.bytes": "2000"}
@@ -359,6 +364,7 @@ func TestForwardLeavesTimestampsToTheCluster(t *testing.T) {
 }
 
 func TestForwardCountsWhatALimitDrops(t *testing.T) {
+	kit.Slow(t)
 	for _, during := range []string{"a start offline", "a round", "a stop"} {
 		behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 			e := streamtest.New(t)
@@ -574,6 +580,7 @@ func TestForwardStampsARecordWithoutATimestamp(t *testing.T) {
 }
 
 func TestForwardKeepsNoBatchOfEachPartition(t *testing.T) {
+	kit.Slow(t)
 	behindLink(t, slowlink.Config{}, func(t *testing.T, b *farBroker) {
 		e := streamtest.New(t)
 		storeInBatches(t, e, 100, 1<<20, noise("t", 30, 900_000))

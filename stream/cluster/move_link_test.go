@@ -24,6 +24,7 @@ func requireMoved(ctx context.Context, t *testing.T, b *farBroker, partitions in
 }
 
 func TestFarMove(t *testing.T) {
+	kit.Slow(t)
 	for _, partitions := range kit.Size([]int{4}, []int{1, 8}) {
 		onSlowLinks(t, func(ctx context.Context, t *testing.T, b *farBroker) {
 			requireMoved(ctx, t, b, partitions, noise("t", kit.Size(800, 5000), 2000), cluster.MoveOptions{})
@@ -39,6 +40,7 @@ func TestFarMoveOfLargeRecords(t *testing.T) {
 
 // Behind a proxy, a chunk that has timed out can still arrive.
 func TestFarMoveShrinksAndGrows(t *testing.T) {
+	kit.Slow(t)
 	for _, isProxy := range []bool{false, true} {
 		config := slowlink.Config{Rate: fast, RoundTrip: roundTrip, Buffer: 4 << 20, IgnoresResets: isProxy}
 		onLink(t, config, func(ctx context.Context, t *testing.T, b *farBroker) {

@@ -54,6 +54,7 @@ func TestProcessReportsOutcomes(t *testing.T) {
 
 // A function that is too slow for a whole batch gets fewer records, and more again once it is quick. Each takes effect once.
 func TestProcessShrinksAndGrowsItsBatches(t *testing.T) {
+	kit.Slow(t)
 	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
 		const records = 200
 		create(t, c, "t", 1)
@@ -94,6 +95,7 @@ func TestProcessShrinksAndGrowsItsBatches(t *testing.T) {
 
 // The timeout counts from the first record, so a function may work longer before that. MaxPollInterval then limits the batch.
 func TestProcessThatSendsLast(t *testing.T) {
+	kit.Slow(t)
 	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
 		create(t, c, "t", 1)
 		create(t, c, "out", 1)
@@ -138,6 +140,7 @@ func fromTheStart(txnTimeout time.Duration) stream.ProcessConfig {
 
 // After an outage, a function whose time does not depend on its records gets whole batches again.
 func TestProcessGrowsItsBatchesAfterAnOutage(t *testing.T) {
+	kit.Slow(t)
 	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, _ *observer) {
 		const records = 400
 		create(t, c, "t", 1)
@@ -163,6 +166,7 @@ func TestProcessGrowsItsBatchesAfterAnOutage(t *testing.T) {
 
 // A connection that was opened with the context of one call survives the timeout of a later one.
 func TestProcessKeepsTheContextOfACallInTime(t *testing.T) {
+	kit.Slow(t)
 	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, _ *observer) {
 		create(t, c, "t", 1)
 		create(t, c, "out", 1)

@@ -212,6 +212,7 @@ func (s *skipper) leaveAborted(id string, topics ...string) {
 
 // A transaction whose marker Kafka has skipped ends as its coordinator has decided, and not with the producer's next one. (D1)
 func TestSkippedMarker(t *testing.T) {
+	kit.Slow(t)
 	for name, test := range map[string]func(s *skipper){
 		"of an abort": func(s *skipper) {
 			p := s.producer("id")
@@ -460,6 +461,7 @@ func TestSkippedMarkerAtADeadline(t *testing.T) {
 
 // Only a keeper aborts a transaction that may have been committed. (D1)
 func TestForgottenTxn(t *testing.T) {
+	kit.Slow(t)
 	forget := func(s *skipper) {
 		s.leaveAborted("id", "a")
 		kit.Check(s, beginIn(s, s.producer("id"), "b").Commit(s.Context()))
@@ -539,6 +541,7 @@ func TestForgottenTxn(t *testing.T) {
 }
 
 func TestStopAtForgottenTxn(t *testing.T) {
+	kit.Slow(t)
 	for name, test := range map[string]func(s *skipper){
 		"forgets a commit in a topic that was deleted": func(s *skipper) {
 			p := s.producer("id")

@@ -15,6 +15,7 @@ import (
 
 // A processor says why it waits while a coordinator does not complete its commit, and continues afterwards.
 func TestProcessorWarnsOfACommitWithoutAnOutcome(t *testing.T) {
+	kit.Slow(t)
 	onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 		c := connect(t, k.ListenAddrs(), cluster.Options{Dial: dial})
 		create(t, c, "in", 1)

@@ -358,6 +358,7 @@ func TestWindowKeepsToTheLimitOfTheLink(t *testing.T) {
 
 // Whatever fails, each record is stored as its outcome says, at most once, and in the order of the calls.
 func TestWindowAsAModel(t *testing.T) {
+	kit.Slow(t)
 	kit.EachSeed(t, kit.Rounds(20, 400), func(t *testing.T, r *rand.Rand) {
 		onLink(t, longLink, func(ctx context.Context, t *testing.T, b *farBroker) {
 			m := newWindowModel(t, r, b)

@@ -225,6 +225,7 @@ func TestQueuesBehindALinkThatTurnsSlow(t *testing.T) {
 
 // Each job needs two leases to cross the link.
 func TestLargestJobsBehindALink(t *testing.T) {
+	kit.Slow(t)
 	withEachQueue(t, slowestLink, func(t *testing.T, kind string, f *farQueue, c stream.Client) {
 		b := backlog{jobs: 3, bytes: 1_000_000, runTime: time.Second}
 		if kind == "share" || kind == "full" { // one job runs while the next arrives
@@ -240,6 +241,7 @@ func TestLargestJobsBehindALink(t *testing.T) {
 }
 
 func TestFinishBehindALink(t *testing.T) {
+	kit.Slow(t)
 	for name, b := range map[string]backlog{
 		"many":    {jobs: 60, bytes: 10, workers: 50, nextBytes: 20_000},
 		"large":   {jobs: 2, bytes: 10, nextBytes: 250_000},
@@ -266,6 +268,7 @@ func TestFinishBehindALink(t *testing.T) {
 
 // A caller that gives up before 1 MB has arrived gets less the next time.
 func TestImpatientReceiveBehindALink(t *testing.T) {
+	kit.Slow(t)
 	withEachQueue(t, slowestLink, func(t *testing.T, _ string, f *farQueue, c stream.Client) {
 		b := backlog{jobs: 200, bytes: 10_000}
 		f.store(t, b)
@@ -290,6 +293,7 @@ func TestImpatientReceiveBehindALink(t *testing.T) {
 
 // A leader whose response is slow keeps its turn. The jobs of other leaders would wait for the worker until their leases had run out.
 func TestWholeBatchesBehindALink(t *testing.T) {
+	kit.Slow(t)
 	onFarFake(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 15, bytes: 20_000, runTime: 40 * time.Second}
 		f.store(t, b)
@@ -358,6 +362,7 @@ func TestWorkerDiesInTransitBehindALink(t *testing.T) {
 
 // The new keeper reads batches of 1 MB from the state topic, and rewrites it while it works.
 func TestTakeoverBehindALink(t *testing.T) {
+	kit.Slow(t)
 	onFarRunnel(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 200, bytes: 10_000, workers: 100, runTime: 40 * time.Second}
 		f.store(t, b)

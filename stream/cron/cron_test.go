@@ -306,6 +306,7 @@ func TestErrorsThatEndRun(t *testing.T) {
 
 // A queue gets each tick of a year, on time, while retention removes the old ones.
 func TestAYearOfSchedules(t *testing.T) {
+	kit.Slow(t)
 	berlin := kit.Must(time.LoadLocation("Europe/Berlin"))(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		topic := stream.TopicConfig{Config: map[string]string{"retention.ms": "604800000"}}

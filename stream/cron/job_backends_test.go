@@ -42,6 +42,7 @@ func clientOf(t *testing.T, kind backendtest.Kind) stream.Client {
 
 // Ticks are skipped until the last one has ended in both queues, of which one is closed.
 func TestSkipIfOpenOnEachBackend(t *testing.T) {
+	kit.Slow(t)
 	job := cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
 	for name, start := range map[string]func(*rig){
 		"Run":       func(r *rig) { r.start(job) },

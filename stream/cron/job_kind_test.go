@@ -126,6 +126,7 @@ func TestTickOfAKindWithoutAKeyHasTheName(t *testing.T) {
 
 // Each case gives all ticks a due time in the third minute, so that the first two ticks find each other open.
 func TestOptionsOfAKindApplyToEachTick(t *testing.T) {
+	kit.Slow(t)
 	due := stream.NotBefore(time.Date(2000, time.January, 1, 0, 2, 30, 0, time.UTC))
 	for name, c := range map[string]struct {
 		options []stream.Header

@@ -645,6 +645,7 @@ func TestContextEndsDuringAChange(t *testing.T) {
 
 // Each tick of a year is on time, although the transactional id is unused for longer than it is kept.
 func TestAYearOfAScheduler(t *testing.T) {
+	kit.Slow(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "jobs", 1)
 		s := kit.Must(cron.Open(t.Context(), eng, cron.SchedulerConfig{}))(t)

@@ -34,6 +34,7 @@ func (r *rig) rounds(last int) func(ctxType, *textJob) error {
 }
 
 func TestEachEndOfALaterRoundUndoesAllRounds(t *testing.T) {
+	kit.Slow(t)
 	ends := map[string]func(r *rig){
 		"cancel":   func(r *rig) { r.cancel(stream.JobFilter{ID: "a"}, 1) },
 		"replace":  func(r *rig) { kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), stream.Replace(0)))(r) },
@@ -207,6 +208,7 @@ func TestLookupsShowThePresentRound(t *testing.T) {
 
 // The event that begins the present round tells its calls from older ones, so no gap may take it.
 func TestTimelineOfALongRoundKeepsItsBeginning(t *testing.T) {
+	kit.Slow(t)
 	withDaysRig(t, job.Config{}, func(r *rig) {
 		r.enqueue("a")
 		r.run(func(ctx ctxType, j *textJob) error {

@@ -55,6 +55,7 @@ func (r *rig) replaceTrip() {
 
 // (G28)
 func TestUndoWaitsForItsStep(t *testing.T) {
+	kit.Slow(t)
 	for name, play := range map[string]func(r *rig, book func(ctxType) error){
 		"cancel": func(r *rig, book func(ctxType) error) {
 			r.runTrip(book)
@@ -128,6 +129,7 @@ func TestUndoWaitsForItsStep(t *testing.T) {
 
 // A worker learns of the cancel when it renews its lease.
 func TestWhenAStepSeesACancel(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct {
 		before func(r *rig, ctx ctxType) error
 		retry  job.Retry
@@ -222,6 +224,7 @@ func TestTimeoutOfAStepThatRunsToItsEndCounts(t *testing.T) {
 }
 
 func TestUndoAfterACutIsLogged(t *testing.T) {
+	kit.Slow(t)
 	cancel := func(r *rig) { r.cancel(stream.JobFilter{ID: "trip"}, 1) }
 	timeout := job.Retry{Timeout: 5 * time.Second, RunToEnd: true}
 	for name, c := range map[string]struct {

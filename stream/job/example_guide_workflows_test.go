@@ -292,6 +292,7 @@ func bookTrip(t *streamtest.Trial[guideBookings], c stream.Client) error {
 }
 
 func TestGuideStepFaults(t *testing.T) {
+	kit.Slow(t)
 	type bookings = guideBookings
 	streamtest.Torture(t, 10, bookTrip, func(t *streamtest.Trial[bookings], _ stream.Client, b *bookings) {
 		t.Resume() // the program starts again
@@ -342,6 +343,7 @@ func (r *rig) handleCart(q *job.Queue) {
 }
 
 func TestGuideMail(t *testing.T) {
+	kit.Slow(t)
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
 		r.handleCart(q)
 		r.start()
@@ -369,6 +371,7 @@ func TestGuideSendOrStart(t *testing.T) {
 }
 
 func TestGuideCartIsCancelledInItsThirdRound(t *testing.T) {
+	kit.Slow(t)
 	withGuide(t, func(ctx context.Context, r *rig, q *job.Queue) {
 		r.handleCart(q)
 		r.start()

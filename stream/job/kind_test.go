@@ -70,6 +70,7 @@ func TestArgumentsThatDoNotDecodeAreRejected(t *testing.T) {
 }
 
 func TestLimitsOfAKind(t *testing.T) {
+	kit.Slow(t)
 	for args, want := range map[string]struct{ starts, lastError string }{
 		"error":   {"0s 1h0m0s 3h0m0s", "broken"},
 		"panic":   {"0s 1h0m0s 3h0m0s", "panicked: oops"},

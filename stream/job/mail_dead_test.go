@@ -166,6 +166,7 @@ func TestFinishedWorkflowLeavesNothingInMemory(t *testing.T) {
 }
 
 func TestFatalMessageCanBeSentAgainOnceItsJobIsGone(t *testing.T) {
+	kit.Slow(t)
 	for name, drop := range map[string]func(r *rig){
 		"retry all": func(r *rig) {
 			r.enqueue("chat")

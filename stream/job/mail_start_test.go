@@ -406,6 +406,7 @@ func TestStartWaitsForRoom(t *testing.T) {
 
 // The power fails at any moment, from the calls to the end of the job that the second message starts.
 func TestStartsUnderTorture(t *testing.T) {
+	kit.Slow(t)
 	type world struct{ readers map[string]string } // the message that each job has read, by its token
 	program := func(t *streamtest.Trial[world], c stream.Client) error {
 		ctx := t.Context()

@@ -105,6 +105,7 @@ func TestIDsDoNotShareTheKeysOfMessages(t *testing.T) {
 
 // Each round takes one item, so most messages come between two rounds.
 func TestMessagesPassToTheNextRound(t *testing.T) {
+	kit.Slow(t)
 	withRig(t, job.Config{Workers: 4, Topic: stream.TopicConfig{Partitions: 3}}, func(r *rig) {
 		r.enqueue("cart")
 		r.run(func(ctx ctxType, j *textJob) error {

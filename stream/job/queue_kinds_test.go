@@ -136,6 +136,7 @@ func TestJobWaitsWhileAWorkerHasItsKind(t *testing.T) {
 }
 
 func TestWhoGetsAJobThatIsSetAside(t *testing.T) {
+	kit.Slow(t)
 	for name, take := range map[string]func(r *rig, running *job.Queue){
 		"a handler that is added to a running queue": func(r *rig, running *job.Queue) { newKind.Handle(running, r.takeASecond) },
 		"a worker that names no kinds": func(r *rig, _ *job.Queue) {

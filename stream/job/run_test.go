@@ -76,6 +76,7 @@ func TestBrokenErrorChangesNoOutcome(t *testing.T) {
 }
 
 func TestKindHasItsOwnLimitsHoweverItsHandlerEnds(t *testing.T) {
+	kit.Slow(t)
 	for name, end := range map[string]func() error{
 		"broken":   func() error { return errBroken },
 		"panicked": func() error { panic("no") },

@@ -81,6 +81,7 @@ func TestStepReturnsTheDecodedValueAtOnce(t *testing.T) {
 
 // The handler drops each error, and then goes on as if nothing had happened.
 func TestErrorsDecideTheAttempt(t *testing.T) {
+	kit.Slow(t)
 	huge := strings.Repeat("x", stream.MaxJobValue)
 	for lastError, c := range map[string]struct {
 		state stream.JobState
@@ -181,6 +182,7 @@ func TestStepWithAnotherTypeWaitsForARollback(t *testing.T) {
 }
 
 func TestWorkIsSavedAfterTheContextHasEnded(t *testing.T) {
+	kit.Slow(t)
 	for _, end := range []string{"Timeout", "MaxRunTime", "drain"} {
 		config := job.Config{Queue: stream.QueueConfig{DrainTimeout: time.Second, MaxRunTime: time.Minute}}
 		withRig(t, config, func(r *rig) {

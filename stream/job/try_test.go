@@ -114,6 +114,7 @@ func TestTryWaitsWithoutAWorkerAndKeepsItsSlot(t *testing.T) {
 }
 
 func TestHowAStepFails(t *testing.T) {
+	kit.Slow(t)
 	hang := func(ctx ctxType, _ int) error {
 		<-ctx.Done()
 		return errors.New("gave up")

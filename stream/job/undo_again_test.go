@@ -40,6 +40,7 @@ func (r *rig) trip(ctx ctxType, j *textJob) error {
 }
 
 func TestTripThatIsEnqueuedAgainIsBookedOnce(t *testing.T) {
+	kit.Slow(t)
 	cancel := func(r *rig) { r.cancel(stream.JobFilter{ID: "trip"}, 1) }
 	for name, again := range map[string]func(r *rig){
 		"replaced": func(r *rig) { r.replace("trip") },

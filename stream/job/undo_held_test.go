@@ -33,6 +33,7 @@ func (r *rig) enqueueAgain(id, args string) {
 
 // The first order has charged and died, and the second has shipped.
 func TestDeadJobStaysDeadAfterALaterSuccess(t *testing.T) {
+	kit.Slow(t)
 	withHistories(t, func(r *rig) {
 		r.record("ship 2") // so it does not die
 		first := r.dieFirst()

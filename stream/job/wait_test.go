@@ -243,6 +243,7 @@ func TestTenThousandChildren(t *testing.T) {
 
 // Power cuts hit workflows that have every feature, and whose children are workflows too.
 func TestWorkflowsUnderPowerCuts(t *testing.T) {
+	kit.Slow(t)
 	random := kit.Rand(t)
 	config := job.Config{Workers: 4, Queue: stream.QueueConfig{PerKey: 1, MaxAttempts: -1}}
 	scenario := func(r *rig) {

@@ -96,6 +96,7 @@ func TestRenamedFieldOfATableIsRefused(t *testing.T) {
 
 // Run refuses a window, a timer and a join, unless they have no value.
 func TestRenamedFieldOfAHandlerIsRefused(t *testing.T) {
+	kit.Slow(t)
 	type handle = func(p *state.Processor) func(tx *state.Tx)
 	for name, c := range map[string]struct{ before, after handle }{
 		"window w":                 {handlingWindow[withTotal], handlingWindow[withSum]},

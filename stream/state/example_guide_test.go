@@ -115,6 +115,7 @@ func watchOrders(p *state.Processor) {
 
 // The same orders are unpaid whether the processor runs meanwhile, or reads both topics a day later.
 func TestGuideUnpaidOrders(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		send := func(topic string, ids ...int) {
 			for _, id := range ids {
@@ -176,6 +177,7 @@ func sendMinute(ctx context.Context, tx *state.Tx, minute state.Windowed[int]) e
 
 // The second processor of a chain has whole hours, although the first is down for two.
 func TestGuideChain(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.config.Name = "second"
 		second := r.start(func(p *state.Processor) {
@@ -269,6 +271,7 @@ func countVisit(tx *state.Tx, page, visitor string, at time.Time) {
 
 // The recipe counts more visitors than a value can hold, each once a day, and leaves nothing behind.
 func TestGuideDistinctValues(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		const visitors = 1200
 		p := r.start(func(p *state.Processor) {

@@ -111,6 +111,7 @@ func TestExportOfFormat3(t *testing.T) {
 
 // An export beside a busy owner is one committed instant, whether it comes from the owner's cache or from the log.
 func TestExportIsOneInstant(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		ledger := r.start(script)
 		transfer := func(n int64) {
@@ -279,6 +280,7 @@ func TestExportFromTheCacheOfAnotherTopic(t *testing.T) {
 
 // A reader in the exporting program may be behind the log, and the export is not.
 func TestExportThroughAReader(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		r.book("a")
 		r.startReader(script).wantSums("a:1")

@@ -74,8 +74,8 @@ type rig struct {
 	log    kit.Log
 }
 
-// everywhere runs a scenario on an engine, and on a cluster's client in front of one. The short form skips two in three of the
-// runs with that client: see kit.Sample.
+// everywhere runs a scenario on an engine, and on a cluster's client in front of one. Two in three of the runs with that client
+// count as slow: see kit.Sample.
 func everywhere(t *testing.T, scenario func(r *rig)) {
 	t.Parallel()
 	t.Run("engine", func(t *testing.T) { inBubble(t, false, scenario) })

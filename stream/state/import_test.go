@@ -596,6 +596,7 @@ func TestImportFindsADistantRepetition(t *testing.T) {
 }
 
 func TestImportEndsWhenAnInstanceStarts(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		_, err := repair.Import(r.Context(), r.client, "p", strings.NewReader(largeRows()), repair.Options{Table: sums.Name},
 			func(stage string, _, _ int64) {
@@ -609,6 +610,7 @@ func TestImportEndsWhenAnInstanceStarts(t *testing.T) {
 
 // An import that is cancelled leaves no transaction for which readers would wait.
 func TestImportIsCancelled(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()

@@ -15,6 +15,7 @@ import (
 // A processor waits for a full output for as long as it takes, and neither loses a record nor makes it a dead letter. An Update that
 // writes there fails without an effect, and others succeed.
 func TestFullOutput(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		r.ensure(out.Topic, stream.TopicConfig{})
 		var calls atomic.Int64

@@ -102,6 +102,7 @@ func TestCacheOlderThanTombstones(t *testing.T) {
 
 // After a restore, a cache is not believed, whether it is ahead of the log or the log has grown past it in another history.
 func TestCacheOfAnotherHistory(t *testing.T) {
+	kit.Slow(t)
 	t.Parallel()
 	for _, growth := range []int{0, 1, 2, 3, 10} {
 		inBubble(t, false, func(r *rig) {
@@ -146,6 +147,7 @@ func TestCacheOfAnotherHistory(t *testing.T) {
 
 // Damage to any file of the cache, found at the start or by a later read, costs only a rebuild.
 func TestDamagedCache(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		const keys = 1000
 		r.config.Dir = r.TempDir()
@@ -289,6 +291,7 @@ func TestErase(t *testing.T) {
 
 // On a cluster, Erase says that values are left until the brokers have compacted, also for more keys than a call can delete.
 func TestEraseOnACluster(t *testing.T) {
+	kit.Slow(t)
 	t.Parallel()
 	inBubble(t, true, func(r *rig) {
 		p := r.start(summing)

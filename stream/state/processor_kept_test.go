@@ -227,6 +227,7 @@ func TestKeptCacheFromBeforeTheDamage(t *testing.T) {
 
 // An import that loses what the cache has does not take the cache along.
 func TestKeptAfterAnImportThatLosesState(t *testing.T) {
+	kit.Slow(t)
 	for _, mistake := range []string{"an old export", "an accepted loss", "rows", "rows, compacted"} {
 		t.Run(mistake, func(t *testing.T) {
 			everywhere(t, func(r *rig) {

@@ -15,6 +15,7 @@ var minutely = state.Window[int64]{Name: "minutely", Size: time.Minute}
 
 // P6: sorted rows that are produced while the processor runs are not late, although the partitions' batches arrive apart.
 func TestImportWhileRunning(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		const rows, partitions, perRound = 20_000, 8, 4000
 		r.config.Topic.Partitions = partitions

@@ -305,6 +305,7 @@ func TestViewOutlastsAGap(t *testing.T) {
 
 // The copy that is made at a gap is whole on a disk without hard links, and after each fault.
 func TestCopyOfTheCache(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		disk := vfs.NewSim(1)
 		r.bookOn(disk, "a", "b")

@@ -15,6 +15,7 @@ import (
 
 // A restored server gives offsets out again. An instance that has run on does not take the new records for those that it has handled.
 func TestWaitAfterARestore(t *testing.T) {
+	kit.Slow(t)
 	t.Parallel()
 	for _, role := range []string{"owner", "standby", "reader"} {
 		for _, method := range []string{"Wait", "CatchUp"} {

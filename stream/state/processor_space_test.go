@@ -123,6 +123,7 @@ func TestCacheThatHasFilledItsDisk(t *testing.T) {
 
 // The rebuild also fits if the state topic has more old values than the cache's disk can hold.
 func TestRebuildFromATopicWithOldValues(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.ensure(stateTopic, stream.TopicConfig{Cleanup: stream.CleanupCompact}) // whose one segment is not compacted by itself
 		in := r.start(summing)
@@ -190,6 +191,7 @@ func (r *rig) fillInput(keys, padding int) (sent int64) {
 
 // An input with DeleteFinished that has filled the disk is worked off in the reserve.
 func TestInputThatHasFilledTheDisk(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct{ partitions, keys, padding int }{
 		"few keys": {1, 10, 2000}, "many keys and partitions": {8, 5000, kit.Size(500, 50)},
 	} {
@@ -318,6 +320,7 @@ func TestCacheWithoutRoomToCompact(t *testing.T) {
 
 // Others on a shared disk have used most of a large reserve. The caches still have room.
 func TestLookupBesideALargeReserve(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		disk := vfs.NewSim(1)
 		r.openOn(disk, stream.Options{MinFree: 200 << 30})
@@ -433,6 +436,7 @@ func TestFullDiskCompactsOnlyAfterADeletion(t *testing.T) {
 
 // A compaction that does not fit has written until the disk was full. So it is seldom repeated, unless there is more room, or less to keep.
 func TestCompactionThatDoesNotFitAfterADeletion(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct {
 		remedy func(*vfs.Sim, *instance)
 		wait   time.Duration
@@ -493,6 +497,7 @@ func (in *instance) putEmptyBlobs(count int) {
 
 // A deletion that also has output cannot commit on a full disk, so its attempts must not use up the reserve.
 func TestDeletionWithOutputSparesTheReserve(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		const keys, free = 5000, 15 << 20
 		disk := vfs.NewSim(1)

@@ -485,6 +485,7 @@ func TestViewAfterALargeUpdate(t *testing.T) {
 
 // Behind a backlog, transactions are short for a while after an Update, since the next one waits for a whole transaction.
 func TestShortBatchesAfterAnUpdate(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.sendMany(20_000, 1)
 		p := r.start(func(p *state.Processor) {

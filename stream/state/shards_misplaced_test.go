@@ -23,6 +23,7 @@ func (r *rig) sendBy(partitioner stream.Partitioner, keys int) {
 
 // The shards wait and name the client. With its partitioner they are exact, and from then on refuse any other until the keys have moved.
 func TestShardsWithOtherPartitioner(t *testing.T) {
+	kit.Slow(t)
 	for name, partitioner := range map[string]stream.Partitioner{"librdkafka": stream.CRC32Partitioner(), "sarama": stream.FNV1aPartitioner()} {
 		t.Run(name, func(t *testing.T) {
 			onEngine(t, func(r *rig) {

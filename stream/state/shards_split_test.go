@@ -72,6 +72,7 @@ func (r *rig) runToEnd(shards int) {
 
 // A processor that grows to 4 and to 8 shards gives the results of one that never does. A reader follows it throughout.
 func TestSplitKeepsResults(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		reader := r.startReader(script)
 		r.config.Dir = r.TempDir()
@@ -121,6 +122,7 @@ func TestSplitKeepsWhatHasClosed(t *testing.T) {
 }
 
 func TestSplitRefuses(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.ensure(events.Topic, stream.TopicConfig{Partitions: 2})
 		r.sendNumbers(20)

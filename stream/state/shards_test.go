@@ -164,6 +164,7 @@ func TestRebalanceAbortsNoCommitOfShards(t *testing.T) {
 
 // Instances on a served engine and on its clients share the shards, whichever kind comes or goes.
 func TestShardsOnEngineAndItsClients(t *testing.T) {
+	kit.Slow(t)
 	t.Parallel()
 	inBubble(t, true, func(r *rig) {
 		a := r.join("a", 6, summing)
@@ -522,6 +523,7 @@ func (a kafkaAdmin) CreateOwnTopic(ctx ctxType, name string, config stream.Topic
 
 // On Kafka, a shard ends the segment of its last work, so that it can be compacted. Then it writes nothing.
 func TestIdleShardsWriteNothing(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		r.client = asKafka{r.eng}
 		r.startShards(2, summing).catchUp()

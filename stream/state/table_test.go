@@ -18,6 +18,7 @@ import (
 
 // A table is a sorted map, whether its keys are committed, on their way or written by the running call, and failed calls leave nothing.
 func TestTableAsAModel(t *testing.T) {
+	kit.Slow(t)
 	t.Parallel()
 	kit.EachSeed(t, kit.Rounds(2, 50), func(t *testing.T, random *rand.Rand) {
 		inBubble(t, false, func(r *rig) {

@@ -202,6 +202,7 @@ func TestLateAddFailsAnUpdate(t *testing.T) {
 
 // The last window closes by itself after Idle, by the wall time since the last record. A negative Idle turns that off.
 func TestIdle(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		minutes := state.Window[int64]{Name: "minutes", Size: time.Minute}
 		r.config.Idle = -1
@@ -235,6 +236,7 @@ func TestIdle(t *testing.T) {
 
 // Records that have waited for a processor that was down are not late, and unreadable ones do not keep a window open.
 func TestDowntimeMakesNothingLate(t *testing.T) {
+	kit.Slow(t)
 	onEngine(t, func(r *rig) {
 		streamtest.CreateTopic(r, r.eng, "events", 2)
 		p := r.start(windowing(hourly))
@@ -258,6 +260,7 @@ func TestDowntimeMakesNothingLate(t *testing.T) {
 
 // Partitions with a backlog are merged by time, however unequal they are, so none makes another late.
 func TestBacklogsAreMerged(t *testing.T) {
+	kit.Slow(t)
 	everywhere(t, func(r *rig) {
 		minutes := state.Window[int64]{Name: "minutes", Size: time.Minute}
 		r.fill(0, 60, 9000, 3000, 0)

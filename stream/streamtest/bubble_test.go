@@ -42,6 +42,7 @@ func TestStalledBubbleIsExplained(t *testing.T) {
 
 // A bubble of the test's own is watched from the call of Kafka until it ends.
 func TestStallInAnOwnBubbleIsExplained(t *testing.T) {
+	kit.Slow(t)
 	var watches bubbleWatches
 	var mutex sync.Mutex
 	mutex.Lock()

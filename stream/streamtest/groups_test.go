@@ -101,6 +101,7 @@ func (c remoteClient) Admin() stream.Admin { return struct{ stream.Admin }{c.Cli
 
 // WaitCaughtUp returns only when nothing is left, and otherwise says what is.
 func TestWaitCaughtUp(t *testing.T) {
+	kit.Slow(t)
 	virtually(t, func(f *fixture) {
 		behind := func(want, group string, topics ...string) {
 			f.Helper()

@@ -78,6 +78,7 @@ func TestWorkflowOfThreeDays(t *testing.T) {
 }
 
 func TestTortureOfAWorkflow(t *testing.T) {
+	kit.Slow(t)
 	type charges struct{ byOrder map[string]int }
 	ids := []string{"order-1", "order-2"}
 	workload := func(t *streamtest.Trial[charges], c stream.Client) error {

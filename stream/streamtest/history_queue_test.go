@@ -25,6 +25,7 @@ func (f *fixture) finishAll(c stream.Client, config stream.QueueConfig, fn func(
 
 // What the queue's rules allow raises no alarm, also if a crash comes before the check.
 func TestHistoryKnowsTheRulesOfAQueue(t *testing.T) {
+	kit.Slow(t)
 	plain, inOrder := stream.QueueConfig{}, stream.QueueConfig{PerKey: 1, Workers: 4}
 	second := stream.Offsets{in0: {Offset: 1}}
 	for name, program := range map[string]func(f *fixture, c stream.Client){

@@ -190,6 +190,7 @@ func (p probedCall) firstOutcome(t *testing.T, seed uint64, timeout time.Duratio
 
 // WithFaults gives each call the outcomes that it can have on a disk. In a program of one goroutine, no deadline comes early.
 func TestWithFaultsGivesEachOutcome(t *testing.T) {
+	kit.Slow(t)
 	for _, name := range kit.Size([]string{"ProduceSync"}, slices.Sorted(maps.Keys(probedCalls))) {
 		t.Run(name, func(t *testing.T) {
 			call, seen := probedCalls[name], map[string]int{}
@@ -322,6 +323,7 @@ func sendUnlessTimedOut(t *shopTrial, c stream.Client) error {
 // If a program fails after a call has timed out before its context, the report names the option that prevents that. With the option, a
 // record that is sent again after another fault is still found.
 func TestWithoutDeadlineFaults(t *testing.T) {
+	kit.Slow(t)
 	const name = "streamtest.WithoutDeadlineFaults()"
 	options := []streamtest.Option{withAnyTopic, streamtest.WithFaults()}
 	report := streamtest.TortureReport(t, 500, 0, sendUnlessTimedOut, sentAtMostOnce, options...)

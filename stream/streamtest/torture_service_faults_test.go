@@ -240,6 +240,7 @@ func leavesItsPoll(isCorrect bool, handle func(ctx context.Context, c *kgo.Clien
 const commitsAtTheStop = "After it was told to stop, the service committed offset 3 of in-0"
 
 func TestDeploy(t *testing.T) {
+	kit.Slow(t)
 	passes(t, exactlyOnce(leavesItsPoll(true, write)), 3+1+4)
 	fails(t, leavesItsPoll(false, write), `loses a record`, "fault: a deploy at", "instance 1 is told to stop",
 		"instance 1 ends", commitsAtTheStop)

@@ -48,6 +48,7 @@ func inWorkers(delay func(r *kgo.Record) time.Duration) handler {
 }
 
 func TestServiceKeepsTheOrderOfAKey(t *testing.T) {
+	kit.Slow(t)
 	passes(t, withOneKey(serviceOf(copies)), faultsOfCopies)
 
 	s := withOneKey(serviceOf(inWorkers(func(r *kgo.Record) time.Duration { return time.Duration(r.Offset) * time.Second })))
@@ -71,6 +72,7 @@ func TestServiceKeepsTheOrderOfAKey(t *testing.T) {
 }
 
 func TestServiceWithBadRecords(t *testing.T) {
+	kit.Slow(t)
 	isBad := func(r *kgo.Record) bool { return len(r.Value) != 1 }
 	with := func(onBad handler) streamtest.Service {
 		s := only(serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {

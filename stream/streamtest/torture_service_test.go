@@ -149,6 +149,7 @@ func fails(t *testing.T, s streamtest.Service, parts ...string) {
 const faultsOfCopies = 3*8 + 3*6 + 4
 
 func TestServicePassesAllFaults(t *testing.T) {
+	kit.Slow(t)
 	s := serviceOf(copies)
 	s.Parallel = 8
 	passes(t, s, faultsOfCopies)
@@ -156,6 +157,7 @@ func TestServicePassesAllFaults(t *testing.T) {
 
 // The report has the record, the fault, the requests, the cause and a command, which repeats that run alone.
 func TestServiceReport(t *testing.T) {
+	kit.Slow(t)
 	s := serviceOf(ignoresErrors)
 	report := regexp.MustCompile(`\d+\.\d\d s `).ReplaceAllString(reportOn(t, s), "")
 	kit.Eq(t, "report", report, `failed: TortureService: the service loses a record record: "a" in "out" `+
@@ -245,6 +247,7 @@ func TestServiceWithASecondInstance(t *testing.T) {
 
 // A successor waits neither for the session nor for the transaction of a crashed instance, although it has another transactional id.
 func TestServiceWithTransactions(t *testing.T) {
+	kit.Slow(t)
 	for name, protocol := range groupProtocols {
 		s := transactional(protocol)
 		s.Patience = 15 * time.Second // the timeouts are 45 s and 40 s
@@ -264,6 +267,7 @@ func TestCrashedInstanceCanDoNothing(t *testing.T) {
 }
 
 func TestNoFalseAlarm(t *testing.T) {
+	kit.Slow(t)
 	harmless := []streamtest.Fault{streamtest.FaultLostResponse, streamtest.FaultRetriableRefusal}
 	t.Run("starts slowly", func(t *testing.T) {
 		s := serviceOf(copies)
@@ -410,6 +414,7 @@ func TestNoFalseAlarm(t *testing.T) {
 
 // A record that takes long does not end the clean run, which would hide the mistake behind it.
 func TestSlowServiceIsTestedToItsEnd(t *testing.T) {
+	kit.Slow(t)
 	fails(t, serviceOf(func(ctx context.Context, c *kgo.Client, records []*kgo.Record) error {
 		if records[0].Offset < 2 {
 			return copies(ctx, c, records)
@@ -481,6 +486,7 @@ func TestNoEvictionBeforeTheJoin(t *testing.T) {
 
 // If two clean runs differ, the error says what to ignore, and that advice works.
 func TestVaryingOutput(t *testing.T) {
+	kit.Slow(t)
 	for _, c := range []struct {
 		output func(r *kgo.Record) *kgo.Record
 		ignore []string
@@ -566,6 +572,7 @@ func withLockFile() streamtest.Service {
 
 // A State stands for a database, and a check judges it.
 func TestServiceWithState(t *testing.T) {
+	kit.Slow(t)
 	var ledger streamtest.State[[]string]
 	withLedger := func(handle handler) streamtest.Service {
 		s := serviceOf(handle)
@@ -694,6 +701,7 @@ func TestServiceFaultsThatDoNotFire(t *testing.T) {
 }
 
 func TestServiceThatDoesNotWork(t *testing.T) {
+	kit.Slow(t)
 	with := func(change func(s *streamtest.Service)) streamtest.Service {
 		s := serviceOf(copies)
 		change(&s)

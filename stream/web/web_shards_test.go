@@ -46,6 +46,7 @@ func sendToShard(t *testing.T, eng *stream.Engine, partition int32, values ...st
 
 // Each page has the sums of all shards, and each shard's owner and lag, whether its program has some of them or none.
 func TestShardsOnSeveralInstances(t *testing.T) {
+	kit.Slow(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		streamtest.CreateTopic(t, eng, "events", 6)
 		var instances []http.Handler
@@ -81,6 +82,7 @@ func TestShardsOnSeveralInstances(t *testing.T) {
 
 // Among many shards, the one that is stuck or furthest behind comes first.
 func TestShardsWithAHotOne(t *testing.T) {
+	kit.Slow(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		count := kit.Size(18, 256)
 		_, stop := runShards(t, eng, "host", count)

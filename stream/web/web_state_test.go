@@ -158,6 +158,7 @@ func TestStateOfAReader(t *testing.T) {
 
 // The pages of a collection have each entry once and short addresses, also for the windows of one key and the longest keys.
 func TestStatePages(t *testing.T) {
+	kit.Slow(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		p, _ := runShop(t, eng)
 		var want []string
@@ -196,6 +197,7 @@ func TestStatePages(t *testing.T) {
 
 // The search among dead letters leaves out what is not committed, stops at its limits, and continues without a gap or a repeat.
 func TestStateLettersAreSearchedInSteps(t *testing.T) {
+	kit.Slow(t)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		ctx := t.Context()
 		streamtest.CreateTopic(t, eng, "shop.dead", 2)
@@ -243,6 +245,7 @@ func TestStateLettersAreSearchedInSteps(t *testing.T) {
 
 // No screen, address or search gives away what a hook hides, whether it knows the stored records or the application's.
 func TestStateIsHidden(t *testing.T) {
+	kit.Slow(t)
 	mask := func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("secret"), []byte("******")) }
 	for name, hide := range map[string]func(*stream.Record){
 		"text anywhere": func(r *stream.Record) { r.Key, r.Value = mask(r.Key), mask(r.Value) },
@@ -310,6 +313,7 @@ func TestStateHidesOneTable(t *testing.T) {
 
 // Neither the screen nor the search in everything loads a large state without being asked.
 func TestLargeStateIsLoadedOnRequest(t *testing.T) {
+	kit.Slow(t)
 	temporary := t.TempDir()
 	t.Setenv("TMPDIR", temporary)
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {

@@ -52,6 +52,7 @@ func (s *remoteSite) loseMachine() {
 
 // With Sync, a transaction goes on after the loss of the machine at any of its steps (R5).
 func TestTxnOutlivesTheMachine(t *testing.T) {
+	kit.Slow(t)
 	for _, v := range []int16{keepsEpoch, raisesEpoch} {
 		for lossAfter := range 7 {
 			onRemoteSite(t, true, func(t *testing.T, s *remoteSite) {

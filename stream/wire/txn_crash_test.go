@@ -191,6 +191,7 @@ func (r *crashRecorder) learn(client twoPhaseClient) {
 // With acks=all no request is refused. With earlier acknowledgements a transaction may be refused, and is then already
 // aborted. Either way each record and offset is committed once.
 func TestTxnSurvivesEveryCrash(t *testing.T) {
+	kit.Slow(t)
 	modes := []struct {
 		name          string
 		acks          int16

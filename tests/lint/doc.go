@@ -45,7 +45,7 @@
 // The counts that keep builds quick, in build_test.go:
 //
 //	the methods of generic types that the main public packages reach; none is pebble's or btree's
-//	the test binaries of go test ./...
+//	the test binaries of go test ./..., and which tests have the build tag alltests
 //	no package is compiled again for the tests of another
 //
 // Each package of each module has steps of the gate that cover it: see steps_test.go and .ci/steps/choice.sh.

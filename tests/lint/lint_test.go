@@ -29,7 +29,7 @@ func TestTree(t *testing.T) {
 			acceptsLong[pkg] = acceptsLong[pkg] || strings.Contains(src, `"`+kitPath+`"`)
 		}
 	}
-	for _, f := range slices.Concat(checkPackages(t, sources), checkTestNames(sources)) {
+	for _, f := range slices.Concat(checkPackages(t, sources), checkTestNames(sources), checkTestTags(sources)) {
 		t.Error(f)
 	}
 	for pkg, ok := range acceptsLong {

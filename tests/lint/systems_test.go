@@ -18,8 +18,8 @@ import (
 	"github.com/runnelmq/runnel/tests/repo"
 )
 
-// benchTag is the build tag of the benchmark's own tests.
-const benchTag = "benchtests"
+// allTestsTag is the build tag of the tests that go test ./... does not build.
+const allTestsTag = "alltests"
 
 // A listedPackage is what go list says about a package.
 type listedPackage struct {
@@ -81,7 +81,7 @@ func (f importerFunc) Import(path string) (*types.Package, error) { return f(pat
 
 // check returns the errors of the packages at and below dir, with their tests, on a target such as "windows/386".
 func (c *typeChecker) check(t *testing.T, dir, target string) (findings []string) {
-	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "-tags", benchTag, "./..."))
+	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "-tags", allTestsTag, "./..."))
 	return findings
 }
 

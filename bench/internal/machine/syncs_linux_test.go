@@ -1,4 +1,4 @@
-//go:build benchtests
+//go:build alltests
 
 package machine
 

@@ -36,7 +36,7 @@ var (
 )
 
 // Each runs fn in a subtest for each kind. That of Kafka exists only with -kafka. The subtests run in turn, but from this
-// call on t is a parallel test. The short form skips two in three of the remote ones: see kit.Sample.
+// call on t is a parallel test. Two in three of the remote ones count as slow: see kit.Sample.
 func Each(t *testing.T, fn func(t *testing.T, kind Kind)) {
 	if broker == nil { // it serves one scenario at a time
 		kit.Parallel(t)

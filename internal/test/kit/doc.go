@@ -2,7 +2,8 @@
 //
 // Tests have two forms. The short form is the default:
 //
-//	go test ./...
+//	go test ./...                         # without the slow tests, and those that have a build tag
+//	go test -tags alltests -run . ./...   # all of it
 //
 // It is the same for root and an ordinary user. It needs no mounts, no tools but Go, no network, and no particular kernel
 // or file system. It asserts nothing about real time, except that a call that takes a minute counts as a hang. The long

@@ -33,11 +33,11 @@ func LongOnly(t testing.TB, reason string) {
 	}
 }
 
-// Slow skips a test that only takes too long for the short form. It runs with -long, and with the race detector.
+// Slow skips a test that only takes too long for go test ./.... It runs with -run, -long or the race detector.
 func Slow(t testing.TB) {
 	t.Helper()
-	if buildSetting("-race") != "true" {
-		LongOnly(t, "slow")
+	if !Long() && buildSetting("-race") != "true" && flag.Lookup("test.run").Value.String() == "" {
+		t.Skip("slow: runs only with -run or -long")
 	}
 }
 

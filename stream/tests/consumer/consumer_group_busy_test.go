@@ -77,6 +77,7 @@ func timeToFirstRecord(t testing.TB, eng *stream.Engine, topic string) time.Dura
 
 // The time from joining to the first record does not depend on busy members, whether the topic is theirs or another.
 func TestJoinDoesNotWaitForBusyMembers(t *testing.T) {
+	kit.Slow(t)
 	for _, n := range []int{2, 10, 100} {
 		t.Run(fmt.Sprint(n, " members"), func(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {

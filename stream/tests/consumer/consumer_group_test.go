@@ -635,6 +635,7 @@ func TestGroupOfOne(t *testing.T) {
 // Each partition has exactly one owner and each member an equal share, for any group size and through joins, leaves,
 // pauses and evictions. Rebalances take no virtual time (E1, E6).
 func TestMembersSharePartitions(t *testing.T) {
+	kit.Slow(t)
 	for name, assignor := range assignors {
 		for _, n := range []int{2, 5, 10, 100} {
 			t.Run(fmt.Sprint(name, " ", n), func(t *testing.T) {

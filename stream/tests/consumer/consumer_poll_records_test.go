@@ -293,6 +293,7 @@ func TestLoopReadsManyPartitionsInOrderOfEach(t *testing.T) {
 
 // Other methods may be called while a loop runs. Records fetched from a partition that is then unassigned are dropped.
 func TestLoopSurvivesAnAssignmentThatChangesBesideIt(t *testing.T) {
+	kit.Slow(t)
 	eng := streamtest.New(t)
 	rig.Create(t, eng, "a", 1)
 	rig.Fill(t, eng, rig.TP("a", 0), 0, 100)

@@ -553,6 +553,7 @@ func shareAGroup(t *testing.T, eng *stream.Engine, r *rand.Rand) {
 // The function owns its slice of records. However it changes the slice, even before an error, the group commits all
 // records once, and an abort rewinds to the first (D5).
 func TestProcessWhoseFunctionChangesItsRecords(t *testing.T) {
+	kit.Slow(t)
 	for name, change := range map[string]func(rs []stream.Record){
 		"sorts":  slices.Reverse[[]stream.Record],
 		"clears": func(rs []stream.Record) { clear(rs) },

@@ -364,6 +364,7 @@ func TestNothingOfTheOldTopicIsSeen(t *testing.T) {
 // a record of an older incarnation, a duplicate, or an error other than ErrUnknownTopic. Nothing is left at the end
 // (A10, B1).
 func TestDeleteTopicUnderLiveReadersAndWriters(t *testing.T) {
+	kit.Slow(t)
 	rig.OnFileSystems(t, func(t *testing.T, g *rig.Dir) {
 		seen := &rig.CleanerEvents{}
 		eng := g.Open(func(o *stream.Options) { o.Events, o.CleanInterval = seen.Events(), time.Millisecond })

@@ -266,6 +266,7 @@ func TestSlowBackup(t *testing.T) {
 
 // An engine of streamtest backs up to the real disk. A crash ends its backup, and leaves the older one.
 func TestCrashDuringBackup(t *testing.T) {
+	kit.Slow(t)
 	dir := t.TempDir()
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		rig.Create(t, eng, "a", 1)

@@ -49,6 +49,7 @@ func appendKiB(t *testing.T, eng *stream.Engine, n int) {
 
 // An update reads and writes about what has changed, also inside a large segment. Reread reads it all. (H6)
 func TestBackupUpdateFollowsTheChange(t *testing.T) {
+	kit.Slow(t)
 	const logKiB, changeKiB = 4 << 10, 8
 	for name, c := range map[string]struct {
 		segmentBytes int64

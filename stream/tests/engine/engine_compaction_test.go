@@ -476,6 +476,7 @@ func TestCommitsInHoles(t *testing.T) {
 
 // Changing the cleanup policy back and forth during passes never loses the last value of a key (A12).
 func TestPolicyChangesInTheMiddleOfAPass(t *testing.T) {
+	kit.Slow(t)
 	r := kit.Rand(t)
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		g.Reopen(func(o *stream.Options) { o.CleanRate, o.CleanInterval = 4<<10, time.Second })

@@ -242,6 +242,7 @@ func TestSkipCorruptResumesConsumers(t *testing.T) {
 // A log with a lost tail refuses reads and writes and reports the missing offsets. After SkipCorrupt it continues after
 // them, so no offset is assigned twice (A8, A5).
 func TestLostEnd(t *testing.T) {
+	kit.Slow(t)
 	forms := map[string]func(w *rig.DamagedDir, a stream.TopicPartition){
 		"cut": func(w *rig.DamagedDir, a stream.TopicPartition) {
 			b := w.Batch(a, 101)
@@ -441,6 +442,7 @@ func TestCompactionPassesOverDamage(t *testing.T) {
 // Damage does not block retention. A damaged segment is removed with its neighbours: by time, by size and by
 // DeleteRecords (F7).
 func TestRetentionPassesOverDamage(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]stream.TopicConfig{
 		"time": {Retention: 4 * time.Hour}, "bytes": {RetentionBytes: 3000}, "deletion": {},
 		"both": {Retention: 4 * time.Hour, Cleanup: stream.CleanupCompactDelete},

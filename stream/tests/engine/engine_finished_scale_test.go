@@ -21,6 +21,7 @@ import (
 // The long form runs 1 GB of 10 KB jobs through real files with the default settings, and 10 GB with -scale 10. The
 // producer stays at most half a segment ahead of the workers.
 func TestDeleteFinishedBoundsTheDisk(t *testing.T) {
+	kit.Slow(t)
 	const oneIn = 10_000
 	jobs := int64(kit.Rounds(30_000, 100_000))
 	jobBytes := kit.Size[int64](100, 10_000)

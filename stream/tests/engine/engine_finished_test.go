@@ -229,6 +229,7 @@ func TestDeleteFinishedSplitsBatches(t *testing.T) {
 
 // Markers go with their transactions, and aborted records never show. An open transaction stops the removal. (A15, B2)
 func TestDeleteFinishedWithTransactions(t *testing.T) {
+	kit.Slow(t)
 	withFinishedTopic(t, 1, func(t *testing.T, g *rig.TimedDir) {
 		ctx := t.Context()
 		p := rig.NewProducer(t, g.Eng, stream.ProducerConfig{TransactionalID: "t", TransactionTimeout: 15 * time.Minute})

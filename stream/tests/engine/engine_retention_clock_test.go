@@ -13,6 +13,7 @@ import (
 // A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump stay. Then the
 // clock is trusted. One event reports the jump (F8).
 func TestClockJumpsForward(t *testing.T) {
+	kit.Slow(t)
 	for _, by := range []time.Duration{2 * time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
@@ -105,6 +106,7 @@ func TestClockJumpsForthAndBack(t *testing.T) {
 // A backward jump is harmless. Records get the new time, nothing expires early by the new clock, and new records still
 // expire (F8).
 func TestClockJumpsBack(t *testing.T) {
+	kit.Slow(t)
 	for _, by := range []time.Duration{time.Hour, 24 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(by.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
@@ -181,6 +183,7 @@ func TestClockJumpsWhileClosed(t *testing.T) {
 // Retention works in an engine that is open, and closed, for only minutes at a time. It does not distrust the clock
 // (F8, A11).
 func TestRetentionInShortRuns(t *testing.T) {
+	kit.Slow(t)
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		a := g.WriteHundredSegments(48 * time.Hour)
 		kit.Advance(time.Minute)

@@ -52,6 +52,7 @@ func TestNothingExpiresUnasked(t *testing.T) {
 
 // Retention by time promptly removes every fully expired segment, and none that has an unexpired record (A11, F8).
 func TestRetentionByTime(t *testing.T) {
+	kit.Slow(t)
 	for _, retention := range []time.Duration{10 * time.Minute, time.Hour, 26 * time.Hour} {
 		t.Run(retention.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
@@ -382,6 +383,7 @@ func TestCommittedOffsetBelowTheLogStart(t *testing.T) {
 // A named producer's last sequence survives any removal of all its records, followed by a restart, a crash and a power
 // cut (C1).
 func TestLastSequenceSurvivesItsRecords(t *testing.T) {
+	kit.Slow(t)
 	forms := map[string]struct {
 		topic stream.TopicConfig
 		end   func(g *rig.TimedDir, a stream.TopicPartition)

@@ -102,6 +102,7 @@ func TestOlderOffsets(t *testing.T) {
 
 // A power cut at any step of isolating and accepting damage loses no readable key, and the repair can be repeated.
 func TestPowerCutWhileGivingUpMetadata(t *testing.T) {
+	kit.Slow(t)
 	rig.WithMetaFixture(t, func(f *rig.MetaFixture) {
 		f.Close()
 		f.Damage(f.Prefix[f.A]+"og15", 0xff)

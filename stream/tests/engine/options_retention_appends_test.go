@@ -137,6 +137,7 @@ func TestRewriteKeepsTheTimeOfTheLastAppend(t *testing.T) {
 
 // A timestamp that is later than the append counts.
 func TestRetentionCountsFromALaterTimestamp(t *testing.T) {
+	kit.Slow(t)
 	onImportSite(t, stream.TopicConfig{}, func(s *importSite) {
 		s.send(-30*time.Minute, "ahead")
 		expiry := time.Now().Add(30*time.Minute + importRetention)

@@ -153,6 +153,7 @@ func (m *syncedMachine) clients() *syncedClients {
 // No call promises durability while the store is down. It succeeds when the store is back, and has an unknown outcome if a
 // standby has taken over meanwhile (R5).
 func TestSyncedCallsWaitForTheStore(t *testing.T) {
+	kit.Slow(t)
 	none := &syncedClients{syncedMachine: &syncedMachine{}}
 	for name := range none.promisingCalls(t.Context()) {
 		for _, isFenced := range []bool{false, true} {

@@ -318,6 +318,7 @@ func TestWaiterIsWokenWhenTheOneBeforeGivesUp(t *testing.T) {
 // 64 goroutines share a small buffer by all methods, with records of all sizes: each gets its turn, nothing fails
 // (F14).
 func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
+	kit.Slow(t)
 	r := kit.Rand(t)
 	for _, c := range []stream.ProducerConfig{
 		{BatchSize: 1}, {BatchSize: 512}, {BatchSize: smallBuffer},
@@ -376,6 +377,7 @@ func TestManyGoroutinesShareASmallBuffer(t *testing.T) {
 // No failure leaks buffer memory: cancelled or refused records, a full disk, failed syncs, timeouts, a deleted topic or
 // abandoned waits (F14).
 func TestBufferMemoryComesBackWhateverFails(t *testing.T) {
+	kit.Slow(t)
 	r := kit.Rand(t)
 	for round := range 20 {
 		seed := r.Uint64()

@@ -221,6 +221,7 @@ func TestSmallBatchGrowsToBatchSize(t *testing.T) {
 
 // Batches that have grown use up the memory. The others are then sent as they are. (F14)
 func TestSmallBatchesWithoutMemoryToGrow(t *testing.T) {
+	kit.Slow(t)
 	withManyPartitions(t, 200, tightMemory, func(t *testing.T, _ *vfs.Sim, eng *stream.Engine, p stream.Producer) {
 		for range 100 {
 			for _, r := range oneForEach("a", 200) {

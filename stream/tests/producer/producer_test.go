@@ -161,6 +161,7 @@ func TestProducerCloseFlushes(t *testing.T) {
 // Close races with many producing goroutines, with a live or expired context. Every record gets one result, and no
 // success is reported after Close returns (F1).
 func TestCloseWhileGoroutinesProduce(t *testing.T) {
+	kit.Slow(t)
 	r := kit.Rand(t)
 	for round := range kit.Size(48, 200) {
 		rig.OnSlowDisk(t, 3, func(t *testing.T, d *rig.SlowDisk, eng *stream.Engine) {

@@ -293,6 +293,7 @@ func TestOffsetsOfAStrangerAbortTheTxn(t *testing.T) {
 // If a record fails, for any reason and with any method, its transaction can only be aborted. The producer then
 // continues (D1).
 func TestTxnWithoutOneOfItsRecordsIsAborted(t *testing.T) {
+	kit.Slow(t)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	big := []byte(strings.Repeat("x", 2000))

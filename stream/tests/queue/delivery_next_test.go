@@ -58,6 +58,7 @@ func raceWithPollers(t *testing.T, pollers int, withIDs bool, act func(r *queueR
 
 // (G24)
 func TestCancelByKindStopsAllPollers(t *testing.T) {
+	kit.Slow(t)
 	for _, withIDs := range []bool{true, false} {
 		raceWithPollers(t, 4, withIDs, func(r *queueRig) { kit.Must(r.jobsOf("q").Cancel(r.ctx, stream.JobFilter{Kind: "poll"}))(r.t) })
 	}

@@ -141,6 +141,7 @@ func TestJobEnqueuesItsNextRoundUnderItsOwnID(t *testing.T) {
 }
 
 func TestLimitsOfResultsAndNotes(t *testing.T) {
+	kit.Slow(t)
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("", "a", stream.JobID("a"))
 		d := r.take(r.queue(stream.QueueConfig{Lease: time.Hour}), "a#1")

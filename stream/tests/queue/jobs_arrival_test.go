@@ -117,6 +117,7 @@ func (r *queueRig) acceptFirst(c stream.QueueConfig) stream.Queue {
 
 // A list that is enqueued twice before any job starts runs once, however long it is.
 func TestListEnqueuedTwiceRunsOnce(t *testing.T) {
+	kit.Slow(t)
 	ids := kit.Size(2000, 20_000)
 	for _, c := range []struct{ hindrance, repeatIn string }{
 		{"paused", "same partition"}, {"closed", "other partition"}, {"power cut", "other topic"},
@@ -153,6 +154,7 @@ func TestListEnqueuedTwiceRunsOnce(t *testing.T) {
 
 // A repeat that arrives within the window is dropped even if the queue reads it later, and one after the window runs.
 func TestWindowCountsAtArrival(t *testing.T) {
+	kit.Slow(t)
 	for how, hinder := range hindrances {
 		for where, at := range repeatPartitions {
 			withJobTopics(t, how+", "+where, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
@@ -205,6 +207,7 @@ func TestWindowIgnoresTimestamps(t *testing.T) {
 
 // A record in a transaction arrives at its commit, and never if that is aborted.
 func TestTransactionalJobArrivesAtCommit(t *testing.T) {
+	kit.Slow(t)
 	for _, how := range []string{"busy", "paused", "closed"} {
 		run := func(name string, act func(r *queueRig, tx stream.Txn), want, wantOnKafka string) {
 			withJobTopics(t, how+", "+name, 2*time.Second, func(r *queueRig, c stream.QueueConfig) {
@@ -238,6 +241,7 @@ func TestTransactionalJobArrivesAtCommit(t *testing.T) {
 
 // A record that arrives while a job with its id is open stays a duplicate, whatever becomes of that job.
 func TestDuplicateOutlastsItsOriginal(t *testing.T) {
+	kit.Slow(t)
 	endings := map[string]func(*queueRig, stream.Queue, []*stream.Delivery){
 		"accepted": func(r *queueRig, q stream.Queue, ds []*stream.Delivery) { r.ok(q.Accept(r.ctx, ds...)) },
 		"dead":     func(r *queueRig, q stream.Queue, ds []*stream.Delivery) { r.ok(q.Reject(r.ctx, nil, ds...)) },

@@ -113,6 +113,7 @@ func (r *queueRig) checkDeadCounts() {
 
 // Pages of any size hold the jobs that List yields, each once and in the promised order, also after a restart.
 func TestJobPagesAsAModel(t *testing.T) {
+	kit.Slow(t)
 	random := kit.Rand(t)
 	scenario := func(t *testing.T, r *queueRig) {
 		r.keepFinishedRecords()

@@ -102,6 +102,7 @@ func TestUnreadReplacementBlocksItsID(t *testing.T) {
 
 // Whichever lookup comes first, a closed queue shows each id as one job.
 func TestFirstLookupShowsEachIDOnce(t *testing.T) {
+	kit.Slow(t)
 	const ids = 5000 // more than counts and pages read of any backlog
 	listed := func(r *queueRig, f stream.JobFilter) (n int) {
 		for _, err := range r.jobsOf("q").List(r.ctx, f) {

@@ -71,6 +71,7 @@ func TestKeyBoundThroughChanges(t *testing.T) {
 
 // The queue keeps no memory for keys whose jobs have ended.
 func TestQueueForgetsIdleKeys(t *testing.T) {
+	kit.Slow(t)
 	withEngineRig(t, countsMemory, 0, func(t *testing.T, r *queueRig) {
 		const keys = 30_000
 		q := r.queue(stream.QueueConfig{MaxOpenJobsPerKey: 5})

@@ -40,6 +40,7 @@ func (r *queueRig) fillKey(key string, want int) *stream.FullError {
 
 // The bound counts a key's jobs that are neither finished nor dead, with or without PerKey. It can be changed, and is stored.
 func TestMaxOpenJobsPerKey(t *testing.T) {
+	kit.Slow(t)
 	for _, perKey := range []int{0, 2} {
 		withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{MaxOpenJobsPerKey: 4, PerKey: perKey, Lease: time.Hour}

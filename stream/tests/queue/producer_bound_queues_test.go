@@ -28,6 +28,7 @@ func (r *queueRig) tryJob(value string, headers ...stream.Header) error {
 
 // MaxOpenJobs counts the jobs that are neither finished nor dead. It can be changed while the queue is open, and is stored.
 func TestMaxOpenJobs(t *testing.T) {
+	kit.Slow(t)
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{MaxOpenJobs: 3, Lease: time.Hour})
 		r.ok(errors.Join(r.tryJob("later", stream.NotBefore(time.Now().Add(time.Hour))), r.tryJob("a"), r.tryJob("b")))

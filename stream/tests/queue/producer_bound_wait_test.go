@@ -86,6 +86,7 @@ func TestMaxWaitOfAProgramThatTakesTurns(t *testing.T) {
 
 // Neither one slow job nor those of long ago say how long a burst will wait. Recent ones do.
 func TestMaxWaitAfterSlowJobs(t *testing.T) {
+	kit.Slow(t)
 	for name, c := range map[string]struct {
 		slowJobs, quickJobs int
 		pause               time.Duration // before each quick job, and before the burst
@@ -128,6 +129,7 @@ func (r *queueRig) withOtherTopic(config stream.QueueConfig) stream.Queue {
 
 // Jobs that no worker takes neither cause refusals, nor hide an overload.
 func TestMaxWaitBesideJobsThatCannotStart(t *testing.T) {
+	kit.Slow(t)
 	for _, factor := range []float64{0.5, 2} {
 		t.Run(fmt.Sprint(factor), func(t *testing.T) {
 			withQueueRig(t, 0, func(t *testing.T, r *queueRig) {

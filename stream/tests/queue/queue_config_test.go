@@ -45,6 +45,7 @@ func sleepWithin(ctx context.Context, d time.Duration) error {
 
 // Healthy jobs that two kills have made poison candidates do not stall the queue.
 func TestQueueOutlastsTwoKills(t *testing.T) {
+	kit.Slow(t)
 	withQueueRig(t, 200, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{Workers: 100}
 		handler := func(ctx context.Context, _ *stream.Delivery) error { return sleepWithin(ctx, 30*time.Second) }
@@ -60,6 +61,7 @@ func TestQueueOutlastsTwoKills(t *testing.T) {
 
 // A job that kills the process becomes dead and its neighbours do not, however few attempts there are.
 func TestQueueIsolatesJobThatKills(t *testing.T) {
+	kit.Slow(t)
 	for _, c := range []struct{ workers, attempts, mostKills int }{{1, 1, 3}, {3, 2, 5}, {40, 1, 7}, {40, 10, 10}} {
 		withQueueRig(t, 100, func(t *testing.T, r *queueRig) {
 			config := stream.QueueConfig{Workers: c.workers, MaxAttempts: c.attempts}
@@ -89,6 +91,7 @@ func TestQueueIsolatesJobThatKills(t *testing.T) {
 
 // A long job that outlives many kills runs beside the others until its last attempt.
 func TestQueueRunsOnePoisonCandidateBesideOthers(t *testing.T) {
+	kit.Slow(t)
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		c := stream.QueueConfig{MaxAttempts: 5}
 		for attempt := 1; attempt <= 4; attempt++ {
@@ -209,6 +212,7 @@ func TestNewQueueWarns(t *testing.T) {
 
 // A job that hangs for good uses an attempt at each stop, so it ends dead.
 func TestQueueCountsTheAttemptOfAHandlerThatHangs(t *testing.T) {
+	kit.Slow(t)
 	withQueueRig(t, 1, func(t *testing.T, r *queueRig) {
 		free := make(chan struct{})
 		defer close(free)

@@ -79,6 +79,7 @@ func TestPrefixEmptiedSlowly(t *testing.T) {
 
 // A base that has been replaced because of its damage does not trouble the collection later. (R8, R9)
 func TestCollectionPassesADamagedBase(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).withPast()
 		time.Sleep(10 * time.Hour)
@@ -156,6 +157,7 @@ func eachHarm(t *testing.T, test func(t *testing.T, m *machine, store *memstore.
 
 // A running writer repairs any one object at its next audit, and keeps running meanwhile. (R9)
 func TestRunningWriterMendsEachObject(t *testing.T) {
+	kit.Slow(t)
 	eachHarm(t, func(t *testing.T, m *machine, store *memstore.Store, harm func()) {
 		harm()
 		m.write("c").shipWithin(2 * time.Minute)
@@ -295,6 +297,7 @@ func (g *glacier) List(ctx context.Context, prefix, after string) iter.Seq2[remo
 
 // Objects that a rule has archived are noticed, also beyond the sample that an audit reads, and sent again. (R9)
 func TestArchivedObjects(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		g := &glacier{Store: store}
 		m := newMachine(t, g).open().write("a").fill("large", 17<<20).ship()
@@ -311,6 +314,7 @@ func TestArchivedObjects(t *testing.T) {
 
 // Bytes that are damaged in both places stay an error, but hold up nothing, and cause no further bases. (R8, R9)
 func TestDamageThatCannotBeMended(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).withRemote(stream.Remote{Sync: true}).open().fill("large", 1100<<10).ship().fill("large", 1100<<10).ship()
 		kit.Check(t, m.disk.FlipBit(dataDir+"/topics/large-0/00000000000000000000.log", 500))

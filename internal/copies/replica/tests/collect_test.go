@@ -40,6 +40,7 @@ var erasures = map[string]erasure{
 // Deleted bytes leave the store within Keep and a day, also if they are a small part of their object, and if they are deleted
 // just after a purge. They stay for Keep. (R8)
 func TestErasedBytesLeaveTheStore(t *testing.T) {
+	kit.Slow(t)
 	const keep = 2 * time.Hour
 	for name, plant := range erasures {
 		for _, age := range []time.Duration{0, day} {

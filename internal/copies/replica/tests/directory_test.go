@@ -114,6 +114,7 @@ func TestOpenKeepsADirectory(t *testing.T) {
 
 // Open moves the data aside that the copy has left behind. (R7)
 func TestOpenSupersedesADirectory(t *testing.T) {
+	kit.Slow(t)
 	runWithStore(t, "a former writer's", func(t *testing.T, store *memstore.Store) {
 		m := newMachine(t, store).open().write("a")
 		for _, shared := range []string{"a", "a b"} {
@@ -372,6 +373,7 @@ func TestMistakeInThePrefix(t *testing.T) {
 
 // A snapshot of the writer's disk waits like any standby, and keeps what the copy lacks. (R2, R7)
 func TestSnapshotOfTheWriter(t *testing.T) {
+	kit.Slow(t)
 	snapshot := func(t *testing.T, store *memstore.Store) (writer, clone *machine) {
 		writer = newMachine(t, store).withRemote(stream.Remote{}).open().write("a").ship().write("b")
 		clone = newMachine(t, store).withRemote(stream.Remote{})
@@ -423,6 +425,7 @@ func TestSnapshotOfTheWriter(t *testing.T) {
 
 // With AutoRank the instance with the newer directory takes over, and a restart does not take the engine back.
 func TestAutoRank(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		older := newService(t, store, stream.Remote{AutoRank: true}).start()
 		older.readyWithin(time.Second).write("a")

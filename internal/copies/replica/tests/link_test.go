@@ -136,6 +136,7 @@ func TestStandbyOnASlowLink(t *testing.T) {
 
 // An outage that swallows requests is not taken for a slow link, so the copy catches up soon after it. (R8)
 func TestOutageIsNoSlowLink(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		view := store.View()
 		m := newMachine(t, view).withRemote(stream.Remote{}).open().fill("large", 2<<20).ship()

@@ -105,6 +105,7 @@ func TestRewindOfABusyWriter(t *testing.T) {
 
 // After a rewind the pair goes on from the earlier state, under its prefix. A second rewind undoes the first. (R2, R4)
 func TestRewind(t *testing.T) {
+	kit.Slow(t)
 	for _, isDamaged := range []bool{false, true} {
 		withStore(t, func(t *testing.T, store *memstore.Store) {
 			r := stream.Remote{Name: "mailer", Sync: true, Rank: 5}

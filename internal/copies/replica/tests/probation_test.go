@@ -42,6 +42,7 @@ func superviseBadRelease(ctx context.Context, s *service, isKilled bool, restart
 
 // A release that crashes at its start leaves the service up for 95 % of ten minutes, and tries ever more rarely. (R10)
 func TestReleaseThatCrashes(t *testing.T) {
+	kit.Slow(t)
 	for _, isKilled := range []bool{true, false} {
 		for _, restartDelay := range kit.Size([]time.Duration{2 * time.Second}, []time.Duration{100 * time.Millisecond, 2 * time.Second, 10 * time.Second}) {
 			runWithStore(t, fmt.Sprint("killed ", isKilled, " restart ", restartDelay), func(t *testing.T, store *memstore.Store) {

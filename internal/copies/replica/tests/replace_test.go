@@ -97,6 +97,7 @@ func (m *machine) text(dir string) (text string) {
 // On a disk that is 55 % full, a killed writer rejoins, and keeps the records that only it had. That holds after a power cut at any
 // moment too. (R6, R7)
 func TestRejoinOnAHalfFullDisk(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		m := leftBehind(t, store, true)
 		m.options.MinFree = 64 << 10
@@ -237,6 +238,7 @@ func (m *machine) textsAside() map[string]string {
 // The records that the copy lacks outlast later takeovers, in whichever form they were set aside, and also if the power is cut at any
 // moment. The others are kept only until the next takeover. (R7)
 func TestLaterTakeoversKeepUnsentRecords(t *testing.T) {
+	kit.Slow(t)
 	for _, form := range []string{"whole", "only the tails", "whole, from release 8"} {
 		runWithStore(t, form, func(t *testing.T, store *memstore.Store) {
 			m := newMachine(t, store).open().write("shared").fill("large", 256<<10)

@@ -42,6 +42,7 @@ func (l *timeline) at(when time.Time) string {
 
 // Each time of the last day gives its state, across bases, collections, restarts and takeovers. (R1, R6)
 func TestRestoreToAnyTime(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		random := kit.Rand(t)
 		began := time.Now()
@@ -175,6 +176,7 @@ func (s *switchingStore) Get(ctx context.Context, name string) ([]byte, error) {
 // After a disk has run full at any operation, or lost power there, the directory is whole or cannot be opened, and another
 // restore succeeds. (R6, R7)
 func TestRestoreFailsAtEachOperation(t *testing.T) {
+	kit.Slow(t)
 	withStore(t, func(t *testing.T, store *memstore.Store) {
 		newMachine(t, store).open().write("a").close()
 		whole := newMachine(t, nil)

@@ -17,6 +17,7 @@ import (
 
 // A writer whose copy has stalled hands over only when that has caught up, and says why it waits. (R5)
 func TestHandoverWaitsForTheCopy(t *testing.T) {
+	kit.Slow(t)
 	for cause, stall := range map[string]func(*vfs.Sim, *memstore.View){
 		"permission denied": func(_ *vfs.Sim, view *memstore.View) { view.Inject(refuse(memstore.Create, "data/")) },
 		"read error": func(disk *vfs.Sim, _ *memstore.View) {

@@ -1,3 +1,5 @@
+//go:build alltests
+
 package keeper_test
 
 import (
