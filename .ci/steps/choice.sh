@@ -7,7 +7,10 @@ last_start=$((35 * 60))
 deadline=$((44 * 60))
 
 # These steps run for every change. The first is the README's command.
-always=(test short vet staticcheck)
+always=(test alltests short vet staticcheck)
+
+# The limits on the time excuse all steps but these. The gate fails unless they have passed.
+required=(test alltests)
 
 # A package with tests has the steps race:DIR, long:DIR and fuzz:DIR, which cover it. The two tables below say what else a step covers.
 # As for the go command, x/... means x and all packages below it. A file outside all packages is named by its path.

@@ -20,11 +20,13 @@ in_tests() (cd tests && test_only "$@")
 # The README's command. The step vet includes the checks that it would add.
 step_test() { go test -vet=off ./...; }
 
-# The short form of all that the README's command leaves out, and a check of the types for other systems, which needs no build.
+# The same packages, with the tests that have a build tag. With -run, no slow test is skipped.
+step_alltests() { test_only -tags alltests -run . ./...; }
+
+# The suites of the module tests, and a check of the types for other systems, which needs no build.
 step_short() {
   local failed=0
   in_tests ./... || failed=1
-  test_only -tags alltests -run . ./... || failed=1 # with -run, no slow test is skipped
   in_tests ./install -run 'TestReadmeProgram|TestReadmeSnippet|TestTutorial' -long || failed=1
   in_tests ./lint -run 'TestOtherSystems|TestPeers' -long || failed=1
   return "$failed"

@@ -54,7 +54,7 @@ step_kafkadump() { crash TestKafkaDump 1 -kafkadump; }
 step_soak() { crash TestSoak 1 -soak "${SOAK:-$(size 30m 15s)}"; }
 
 step_invariants() {
-  local flags=(-p 1 -timeout 0 -tags invariants,alltests -skip "$(size '^$' "$machine_tests")")
+  local flags=(-p 1 -timeout 0 -tags invariants,alltests -run . -skip "$(size '^$' "$machine_tests")")
   test_only "${flags[@]}" ./log ./stream ./stream/tests/... ./internal/... -long="$(size true false)"
   (cd tests && test_only "${flags[@]}" ./crash -long="$(size true false)")
 }
@@ -144,10 +144,12 @@ step_brokers() {
 # release takes a version of Kafka, and flags.
 release() { long stream/cluster "$(size . "$kafka_sample")" 1 -kafka 1 -kafka.strict -kafka.version "$@"; }
 
-# queue_scenarios takes a version of Kafka. Only stream/job has scenarios that the short form leaves out.
+# queue_scenarios takes a version of Kafka. Only stream/job has scenarios that the short form leaves out. The two that are skipped
+# keep a queue under load, and each of their requests would wait for a real broker.
 queue_scenarios() {
   local run=(test_only -p 1 -count=1 -timeout 0 -run "$(size . 'TestBridge|TestJobIDs|TestAwait$|TestSkipIfOpenOnEachBackend')")
-  "${run[@]}" ./internal/test/small ./stream/tests/queue ./stream/cron -kafka 1 -kafka.version "$1"
+  "${run[@]}" ./internal/test/small ./stream/tests/queue ./stream/cron -kafka 1 -kafka.version "$1" \
+    -skip 'TestMaxWaitUnderLoad|TestDebouncedJobRunsBehindAStandingBacklog'
   "${run[@]}" ./stream/job -kafka 1 -kafka.version "$1" -long
 }
 
@@ -179,7 +181,7 @@ step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fl
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestDeployFromTheRelease 1 -upgrade; }
 
-step_largejobs() { RUNNEL_TEST_FORM=short verbose ./stream/{job,cron} -long="$(size true false)"; }
+step_largejobs() { RUNNEL_TEST_FORM=short verbose -run . ./stream/{job,cron} -long="$(size true false)"; }
 step_streams() { long tests/streams . 1:0.1 -streams; }
 
 # The third round is the first that kills a broker.
@@ -258,7 +260,7 @@ step_allsystems() {
 
 # The log and the processors' state, on 32 bits and on arm64. The step needs an amd64 machine, which runs 386 itself.
 step_architectures() {
-  local run=(test_only -p 1 -count=1 -timeout 2h ./log ./stream/state)
+  local run=(test_only -p 1 -count=1 -timeout 2h -run . ./log ./stream/state)
   command -v qemu-aarch64 >/dev/null || .ci/apt-install qemu-user
   export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
   GOARCH=386 "${run[@]}"
@@ -267,7 +269,7 @@ step_architectures() {
 
 # The Windows build, under Wine: the short form of the storage, then the long tests on real files, and kills.
 step_wine() {
-  .ci/wine -timeout 1h ./internal/storage/vfs ./index ./log ./stream ./stream/tests/engine
+  .ci/wine -timeout 1h -run . ./internal/storage/vfs ./index ./log ./stream ./stream/tests/engine
   .ci/wine -timeout 1h ./stream/tests/engine -long -scale 0.1 -skip Finished \
     -run 'Backup|Retention|Compact|Delete[dRT]|Topic|Reopen|Close|Locked|Verify.*Healthy' | require_tests
   cd tests

@@ -14,7 +14,7 @@ import (
 
 // madeUpSteps stands for gate.sh and long.sh. A test appends the steps that do more than pass.
 const madeUpSteps = `
-for name in test short vet staticcheck machine crash crash_race sabotage race long fuzz trial; do
+for name in test alltests short vet staticcheck machine crash crash_race sabotage race long fuzz trial; do
   eval "step_$name() { :; }"
 done
 `
@@ -50,7 +50,7 @@ func (p project) gate(args ...string) (output string, hasPassed bool) {
 func (p project) wantSteps(want string) {
 	p.t.Helper()
 	got := strings.Join(strings.Fields(run(p.t, p.dir, ".ci/run", "-l")), " ")
-	kit.Eq(p.t, "steps", got, strings.TrimSpace("test short vet staticcheck "+want))
+	kit.Eq(p.t, "steps", got, strings.TrimSpace("test alltests short vet staticcheck "+want))
 }
 
 const processorSteps = "crash race:stream/state long:stream/state race:stream/streamtest long:stream/streamtest " +
@@ -112,7 +112,7 @@ func TestGateNamesWhatIsOwed(t *testing.T) {
 	kit.Contains(t, output, "short ok", "sabotage ok", "Nothing is owed.")
 }
 
-// At the deadline, a step is stopped with its processes. It is owed, unless it has shown a failure or is the README's command.
+// At the deadline, a step is stopped with its processes. It is owed, unless it has shown a failure or is required.
 func TestGateStopsAtItsDeadline(t *testing.T) {
 	// Time is virtual: the deadline comes when a step hangs. That step keeps the gate's output open, so the test ends only if it is stopped.
 	const hanging = `
@@ -128,6 +128,7 @@ func TestGateStopsAtItsDeadline(t *testing.T) {
 		{"step_race() { hang; }", "race:stream/state owed stopped", true},
 		{"step_race() { echo 'WARNING: DATA RACE'; hang; }", "race:stream/state FAILED stopped", false},
 		{"step_test() { hang; }", "test owed stopped", false},
+		{"step_alltests() { hang; }", "alltests owed stopped", false},
 	} {
 		output, hasPassed := newGate(t, hanging+c.step).gate()
 		kit.Contains(t, output, c.line)

@@ -1,6 +1,6 @@
 // Package kit holds what the tests of all packages share. It imports nothing of the module.
 //
-// Tests have two forms. The short form is the default:
+// Tests have two forms. Without -long, they have the short form:
 //
 //	go test ./...                         # without the slow tests, and those that have a build tag
 //	go test -tags alltests -run . ./...   # all of it

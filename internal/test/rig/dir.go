@@ -37,7 +37,7 @@ type Dir struct {
 	Eng  *stream.Engine
 }
 
-// OnFileSystems runs fn on the heap, on a simulated disk and, with -long, under Windows' rules and on a real one.
+// OnFileSystems runs fn on the heap, on a simulated disk and, as slow tests, under Windows' rules and on a real one.
 func OnFileSystems(t *testing.T, fn func(t *testing.T, g *Dir)) {
 	t.Helper()
 	t.Run("memory", func(t *testing.T) { (&Dir{T: t, FS: vfs.NewMemory(), Dir: "/data"}).Run(fn) })
