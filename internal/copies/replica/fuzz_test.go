@@ -34,12 +34,18 @@ func FuzzEnvelope(f *testing.F) {
 	f.Add(newObject(kindData, []byte("body")))
 	f.Add(newObject(kindBase, nil))
 	f.Add([]byte(magic + "\x01dwithout a checksum"))
+	f.Add([]byte(magic + "\x02d"))
+	f.Add([]byte(magic + "\x03d"))
 	f.Add([]byte(magic))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, object := range [][]byte{data, endObject(bytes.Clone(data))} {
 			body, err := openObject("name", object, kindData)
 			if err == nil {
-				kit.Eq(t, "object", newObject(kindData, body), object)
+				written := append(beginObject(nil, kindData), body...)
+				if object[len(magic)] == raisedVersion {
+					raiseObject(written)
+				}
+				kit.Eq(t, "object", endObject(written), object)
 			} else if !errors.Is(err, kafka.ErrUnsupported) {
 				wantDamage(t, "error", err)
 			}
