@@ -4,7 +4,7 @@
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
   invariants queues backlog finished testkit backups takeovers repairs kafkadump brokers kafka35 kafka39 kafka44 applications move
   fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
-  command flink jitter torture services leakprofile nojsonv2 install allsystems architectures wine packaging fuzzing)
+  command flink jitter torture services leakprofile install allsystems architectures wine packaging fuzzing)
 
 is_trial=false
 
@@ -87,8 +87,6 @@ step_fuzzing() {
 }
 
 step_leakprofile() { test_only ./internal/base/callctx -count "$(size 100 1)"; }
-
-step_nojsonv2() { GOEXPERIMENT=nojsonv2 test_only -run . ./internal/base/exactjson ./stream/state ./stream/job; }
 
 step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
 

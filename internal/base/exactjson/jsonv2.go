@@ -1,5 +1,3 @@
-//go:build goexperiment.jsonv2
-
 package exactjson
 
 import (
@@ -9,14 +7,11 @@ import (
 	"reflect"
 )
 
-// This build of encoding/json prefers MarshalJSONTo and UnmarshalJSONFrom to all other methods.
+// encoding/json prefers MarshalJSONTo and UnmarshalJSONFrom to all other methods.
 var (
 	jsonMarshalerTo     = reflect.TypeFor[json.MarshalerTo]()
 	jsonUnmarshalerFrom = reflect.TypeFor[json.UnmarshalerFrom]()
 )
-
-// namesTakeSymbols says whether the name in a tag may have a character such as €.
-const namesTakeSymbols = true
 
 // encoding/json has these options only on a Decoder or an Encoder, and a new one for each value costs as much as the work itself.
 var (

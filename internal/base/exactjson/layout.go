@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unicode"
 )
 
 var (
@@ -233,10 +232,7 @@ func (f field) in(v reflect.Value) (reflect.Value, bool) {
 
 // spoilsName reports whether a character makes JSON ignore the name in a tag.
 func spoilsName(r rune) bool {
-	if ' ' <= r && r <= '~' {
-		return strings.ContainsRune("\"'`\\", r)
-	}
-	return !namesTakeSymbols && !unicode.IsLetter(r) && !unicode.IsDigit(r)
+	return strings.ContainsRune("\"'`\\", r)
 }
 
 // losesTo reports whether JSON drops f because of another field. The shallower field keeps a name, and then the only one with a tag.
