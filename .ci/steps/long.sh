@@ -262,7 +262,7 @@ step_architectures() {
   command -v qemu-aarch64 >/dev/null || .ci/apt-install qemu-user
   export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
   GOARCH=386 "${run[@]}"
-  GOARCH=arm64 "${run[@]}" -exec qemu-aarch64
+  GOARCH=arm64 "${run[@]}" -exec qemu-aarch64 -skip TestReaderBesideAKilledProcess # the kernel cannot start its arm64 child
 }
 
 # The Windows build, under Wine: the short form of the storage, then the long tests on real files, and kills.
