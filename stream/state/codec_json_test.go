@@ -3,6 +3,7 @@ package state_test
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"math"
 	"math/big"
@@ -210,13 +211,13 @@ func TestJSONOfRandomTypes(t *testing.T) {
 type (
 	linked   struct{ Next *linked }
 	optional int
-	// These have methods with the names of those in encoding/json/v2.
+	// These have the methods of encoding/json/v2.
 	encodesTo   int
 	decodesFrom int
 )
 
-func (encodesTo) MarshalJSONTo()        {}
-func (*decodesFrom) UnmarshalJSONFrom() {}
+func (encodesTo) MarshalJSONTo(*jsontext.Encoder) error        { return nil }
+func (*decodesFrom) UnmarshalJSONFrom(*jsontext.Decoder) error { return nil }
 
 func (o optional) IsZero() bool { return o < 0 }
 

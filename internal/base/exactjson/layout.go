@@ -42,9 +42,8 @@ func (u use) marshaler() reflect.Type {
 	return nil
 }
 
-// implements reports false for nil methods.
 func (u use) implements(methods reflect.Type) bool {
-	return methods != nil && (u.of.Implements(methods) || (u.hasAddress && reflect.PointerTo(u.of).Implements(methods)))
+	return u.of.Implements(methods) || (u.hasAddress && reflect.PointerTo(u.of).Implements(methods))
 }
 
 // layout says how JSON writes a type that is no pointer and no interface.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"reflect"
 	"regexp"
 	"slices"
@@ -62,18 +63,13 @@ func isStringOrInteger(t reflect.Type) bool {
 // hooks are the methods that one of the two libraries calls.
 var hooks = []reflect.Type{
 	reflect.TypeFor[json.Marshaler](), reflect.TypeFor[json.Unmarshaler](),
+	reflect.TypeFor[jsonv2.MarshalerTo](), reflect.TypeFor[jsonv2.UnmarshalerFrom](),
 	reflect.TypeFor[encoding.TextMarshaler](), reflect.TypeFor[encoding.TextAppender](), reflect.TypeFor[encoding.TextUnmarshaler](),
 	reflect.TypeFor[goccy.MarshalerContext](), reflect.TypeFor[goccy.UnmarshalerContext](),
 	reflect.TypeFor[interface{ IsZero() bool }](),
 }
 
-// hasHook finds the methods of encoding/json/v2 by their names, since that package depends on the version of Go.
-func hasHook(t reflect.Type) bool {
-	pointer := reflect.PointerTo(t)
-	_, marshalsTo := pointer.MethodByName("MarshalJSONTo")
-	_, unmarshalsFrom := pointer.MethodByName("UnmarshalJSONFrom")
-	return marshalsTo || unmarshalsFrom || slices.ContainsFunc(hooks, pointer.Implements)
-}
+func hasHook(t reflect.Type) bool { return slices.ContainsFunc(hooks, reflect.PointerTo(t).Implements) }
 
 var plainName = regexp.MustCompile(`^\w[\w-]*$`)
 
