@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,6 +65,43 @@ func TestMarksKeepTheirOrderWhenTheClockGoesBack(t *testing.T) {
 		f.join()
 		f.wantDrained("1/1")
 	})
+}
+
+// An open transaction keeps the repeat unread until the window has ended. By the clock, the transaction's mark is later than that.
+func TestIDOutlastsItsWindowWhenMarksAreOutOfOrder(t *testing.T) {
+	const step = 2 * time.Hour // the queue would trust a jump of one, and forget the id
+	for _, story := range [][]string{
+		{"begin", "clock back", "repeat", "accept"},
+		{"begin", "clock back", "accept", "repeat"},
+		{"begin", "repeat", "clock back", "accept"},
+		{"accept", "clock ahead", "begin", "clock back", "repeat"},
+		{"begin", "clock back", "accept", "repeat", "restart"},
+	} {
+		t.Run(strings.Join(story, ","), func(t *testing.T) {
+			withQueue(t, meta.Queue{DedupWindow: time.Minute}, 0, func(f *fixture) {
+				f.log.add(withID, record{id: "keeps the queue marking"})
+				leases := f.take("0/1", "1/1")
+				f.accept(leases[1])
+				acts := map[string]func(){
+					"begin":       func() { f.second.addInTxn(1, record{}) },
+					"clock ahead": func() { f.skew.Add(step.Milliseconds()) },
+					"clock back":  func() { f.skew.Add(-step.Milliseconds()) },
+					"repeat":      func() { f.second.add(withID) },
+					"accept":      func() { f.accept(leases[0]) },
+					"restart":     func() { f.reopen(0) },
+				}
+				for _, act := range story {
+					acts[act]()
+					time.Sleep(2 * time.Second)
+				}
+				time.Sleep(10 * time.Minute)
+				f.second.commit(1)
+				f.wantDrained("jobs1:0/1")
+				time.Sleep(step)
+				f.wantNoTraceOfIDs()
+			})
+		})
+	}
 }
 
 // A record that is written within the window and committed after it is no duplicate, even if the queue is closed at the commit.

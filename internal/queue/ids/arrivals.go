@@ -35,6 +35,9 @@ type arrivals struct {
 
 	lastAccept int64 // no remembered id was accepted later, by the wall clock in ms
 
+	unorderedUpTo int64 // the times of marks up to this event may be out of order; see noteDisorder
+	lastWall      int64 // the time of the last mark or accept
+
 	earliest   arrival // see earliestArrival
 	earliestIn int64   // the turn in which it was found
 }
@@ -49,6 +52,20 @@ type arrival struct {
 func (a *arrivals) seal() int64 {
 	a.sealed = a.event
 	return a.event
+}
+
+// noteTime notices whether the wall clock has been set back. Call it with the time of each accept, and before a mark is numbered.
+func (a *arrivals) noteTime(wall int64) {
+	if wall < a.lastWall {
+		a.noteDisorder()
+	}
+	a.lastWall = wall
+}
+
+// noteDisorder says that the times of the existing marks may be later than those of marks and accepts to come.
+func (a *arrivals) noteDisorder() {
+	a.unorderedUpTo = a.event
+	a.earliestIn = 0
 }
 
 // nextEvent numbers a mark. The wall clock keeps the numbers rising even if the tables with the last ones are gone.
@@ -159,6 +176,7 @@ func (r *Registry) noteArrival(p *ledger.Partition) {
 }
 
 func (r *Registry) addMark(p *ledger.Partition, mark jobtable.Arrival) {
+	r.arrivals.noteTime(mark.To)
 	mark.Event = r.arrivals.nextEvent(p.Queue.Now.Wall)
 	p.Table.AddArrival(mark)
 	r.of(p).lastMark = mark
@@ -248,7 +266,8 @@ func arrivalOf(p *ledger.Partition, rec *records.Record) (arrival, error) {
 	}
 }
 
-// earliestArrival returns a moment before which no marked record has arrived. Both fields are ledger.Never without marks.
+// earliestArrival returns a moment before which no marked record has arrived. Both fields are ledger.Never without marks. While the
+// times of the marks may be out of order, its time is noTime.
 func (r *Registry) earliestArrival() (arrival, error) {
 	a := &r.arrivals
 	r.noteFirstArrivals()
@@ -264,6 +283,9 @@ func (r *Registry) earliestArrival() (arrival, error) {
 		if ok {
 			earliest = arrival{min(earliest.event, mark.Event), min(earliest.wall, mark.From)}
 		}
+	}
+	if earliest.event <= a.unorderedUpTo {
+		earliest.wall = noTime
 	}
 	a.earliest = earliest
 	a.earliestIn = r.queue.Turn

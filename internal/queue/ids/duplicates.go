@@ -184,6 +184,7 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 		owner.List = jobtable.AcceptedIDs
 		owner.Time = ended
 		owner.Attempts = job.Attempts
+		r.arrivals.noteTime(q.Now.Wall)
 		r.arrivals.lastAccept = max(r.arrivals.lastAccept, ended)
 		p.NeedsMaintenance() // for its timer
 		noteIfUndoable(p, job, ended)

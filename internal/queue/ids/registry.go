@@ -76,6 +76,7 @@ func (r *Registry) NoteNewPartition() {
 func (r *Registry) ContinueFrom(p *ledger.Partition, summary *jobtable.Summary) {
 	r.arrivals.event = max(r.arrivals.event, summary.Event)
 	r.arrivals.seal()
+	r.arrivals.noteDisorder() // the clock may have been set back during the last process, or since
 	r.of(p).storedEvent = summary.Event
 }
 
