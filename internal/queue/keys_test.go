@@ -52,6 +52,23 @@ func TestNewLimitAppliesToWaitingJobs(t *testing.T) {
 	})
 }
 
+// The job dies while the queue needs no keys, and no job waits when the limit is set.
+func TestNewLimitAppliesToARevivedJob(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		f.log.add(keyA)
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Reject})
+		f.settings.PerKey = 1
+		f.reopen(0)
+		f.wantDrained()
+		f.log.add(record{key: "a", due: time.Second})
+		f.find(query.Filter{})
+		time.Sleep(time.Minute)
+		f.find(query.Filter{})
+		kit.Eq(f, "revived", kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{Offset: new(int64(0))}))(f), 1)
+		kit.Eq(f, "order", f.drain(), []string{"0/1", "1/1"})
+	})
+}
+
 // The later jobs of the key are due first, but all are due before a worker asks.
 func TestJobsThatAreDueTogetherKeepTheOrderOfTheirKey(t *testing.T) {
 	withQueue(t, meta.Queue{PerKey: 1}, 0, func(f *fixture) {

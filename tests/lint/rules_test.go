@@ -97,7 +97,7 @@ var layers = map[string]int{
 
 // queueParts has the packages below internal/queue, each with the other parts that it may import. internal/queue imports all.
 var queueParts = map[string][]string{
-	"operator":   {"query", "lease", "unwind", "mail", "ids", "notes", "timeline", "stats", "ledger", "rules", "records", "callnote"},
+	"operator":   {"query", "lease", "unwind", "mail", "ids", "keys", "notes", "timeline", "stats", "ledger", "rules", "records", "callnote"},
 	"wait":       {"query", "lease", "stall", "ledger", "rules", "records", "identity"},
 	"intake":     {"query", "ids", "ledger"},
 	"query":      {"ids", "keys", "notes", "deadletter", "ledger", "rules", "records"},

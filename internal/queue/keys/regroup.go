@@ -129,6 +129,17 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	return err
 }
 
+// AddMissingKey gives a dead job that is about to be revived its key, so that no later job of that key overtakes it. The job lacks the
+// key if the queue did not need keys when it started. If its record cannot be read now, it gets the key at its next start.
+func AddMissingKey(p *ledger.Partition, job *jobtable.Job) {
+	if job.Key != 0 || job.Followers > 0 || !p.Queue.NeedsKeys() || !p.Look() {
+		return
+	}
+	if rec, ok := p.KnownRecordAt(job.Offset); ok && rec.Key != nil {
+		job.Key = Hash(rec.Key)
+	}
+}
+
 // CheckHeld returns an error if a held job could have a slot.
 func (g *Grouping) CheckHeld(job *jobtable.Job) error {
 	q := g.partition.Queue

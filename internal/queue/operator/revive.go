@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/queue/ids"
+	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
@@ -186,6 +187,9 @@ func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules
 		return 0, nil
 	}
 	e.IsSuperseded = part.State.IsDead() && part.Is(jobtable.Superseded)
+	if part.State.IsDead() {
+		keys.AddMissingKey(p, &part)
+	}
 	err := notes.Hurry(p, &part)
 	if err == nil && part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
 		e.IsDuplicate, err = o.ids.IsDuplicate(p, part.ID, nil, true)
