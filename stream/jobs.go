@@ -66,6 +66,10 @@ func NotAfter(t time.Time) Header {
 // however late the queue reads it. A duplicate is finished without running. If several unread records in different
 // partitions have the same id, any one of them may become the job.
 //
+// A duplicate may run if the queue has lost the time of its arrival. That happens if the duplicate's partition has
+// failed when the first job ends. It can also happen if the program crashes just after the arrival, and starts again
+// after the window.
+//
 // A cluster without FullQueues refuses the record with ErrUnsupported.
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
 

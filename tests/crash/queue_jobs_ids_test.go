@@ -27,6 +27,10 @@ type idConflict struct {
 	holder, repeat *jobModel
 	inWindow       bool // holder had been accepted when repeat arrived; otherwise it was open
 	undone         bool // a crash may have undone that accept
+	boot           int  // in which repeat arrived
+	needsMark      bool // repeat came with a commit, or after a step back of the clock, so its timestamp does not date it
+	mayLackMark    bool // a crash may have lost that mark, and the queue then dates repeat at its next start
+	mayLookLate    bool // the queue may take repeat for later than the end of holder or of its window
 }
 
 // A stepBack is a step of the wall clock into the past.
@@ -101,7 +105,8 @@ func (m *jobsModel) onArrived(jobs []*jobModel, isCertain bool) {
 			if other == j || !m.holdsID(other) || together && (other.number > j.number || !m.holdsID(j)) {
 				continue
 			}
-			c := &idConflict{holder: other, repeat: j, inWindow: other.now == fateAccepted || j.now == fateAccepted}
+			c := &idConflict{holder: other, repeat: j, inWindow: other.now == fateAccepted || j.now == fateAccepted, boot: m.boot}
+			c.needsMark = j.txn != nil || slices.ContainsFunc(m.stepsBack, func(step stepBack) bool { return step.from.After(m.wall()) })
 			j.conflicts, other.conflicts = append(j.conflicts, c), append(other.conflicts, c)
 			m.counts.Conflicts++
 		}
@@ -129,9 +134,12 @@ func (m *jobsModel) checkConflicts(j *jobModel) {
 		if other == j {
 			other = c.repeat
 		}
+		if other.doomed {
+			m.beforeFreeing(other)
+		}
 		isJob := other.admitted || other.delivered || other.durable && len(m.blockersOf(other)) == 0
 		switch {
-		case !isJob || c.undone || m.isInDoubt(j) || m.isInDoubt(other):
+		case !isJob || c.undone || c.mayLookLate || m.isInDoubt(j) || m.isInDoubt(other):
 		case c.inWindow:
 			m.failJobs("G10: no duplicate, though it arrived within the window of its id", c.repeat, c.holder)
 		default:
@@ -190,6 +198,9 @@ func (m *jobsModel) reopenIDs() {
 		if j.arrival == arriving {
 			j.arrival = arrivalUnknown
 		}
+		for _, c := range j.conflicts {
+			c.mayLackMark = c.mayLackMark || c.inWindow && c.needsMark && c.boot == m.boot-1
+		}
 		if !j.stored.has(fateOpen) || j.stored == fateOpen {
 			continue
 		}
@@ -203,4 +214,20 @@ func (m *jobsModel) reopenIDs() {
 		}
 	}
 	m.findBlockers()
+}
+
+// onOpened notes the repeats that an engine which has just been opened may take for later than their window.
+func (m *jobsModel) onOpened() {
+	for _, j := range m.all {
+		for _, c := range j.conflicts {
+			c.mayLookLate = c.mayLookLate || c.mayLackMark && m.hasPassed(c.holder, m.config.DedupWindow)
+		}
+	}
+}
+
+// beforeFreeing notes that j may end now. The queue cannot tell what has arrived by then in a partition that has failed.
+func (m *jobsModel) beforeFreeing(j *jobModel) {
+	for _, c := range j.conflicts {
+		c.mayLookLate = c.mayLookLate || m.hasDiskFailed()
+	}
 }

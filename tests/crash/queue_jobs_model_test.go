@@ -39,6 +39,8 @@ type jobsModel struct {
 	wall      func() time.Time
 	retention bool // it removes records of topic "b" at any time
 
+	hasDiskFailed func() bool // during this boot
+
 	all   []*jobModel
 	byID  map[string][]*jobModel
 	byKey map[jobsKey][]*jobModel // in the order of the log
@@ -345,6 +347,7 @@ func (m *jobsModel) onAnswer(j *jobModel, a jobAck) {
 	if fate == fateOpen {
 		j.retryAt = time.Now().Add(a.delay)
 	} else {
+		m.beforeFreeing(j)
 		j.ended, j.peakLast, j.placed = m.wall(), time.Time{}, false
 	}
 	if fate == fateDead {
@@ -386,9 +389,15 @@ func (m *jobsModel) doom(j *jobModel, call string) {
 // drop records that a call has dropped j, unless j was finished already. found says that j certainly was not finished.
 func (m *jobsModel) drop(j *jobModel, found bool) {
 	m.note(j, "dropped")
+	m.beforeFreeing(j)
 	j.doomed = false
+	kept := fateAccepted
+	// No call sees a dead job that has expired, but it is back if the clock steps back before its removal.
+	if m.mayBeDismissed(j) && !m.wall().Before(j.ended.Add(m.config.KeepDead)) {
+		kept |= fateDead
+	}
 	if j.now.has(fateOpen | fateDead) {
-		j.now = j.now&fateAccepted | fateDropped
+		j.now = j.now&kept | fateDropped
 	}
 	if found && j.now == fateDropped {
 		j.stored = fateDropped
@@ -418,6 +427,9 @@ func (m *jobsModel) onEnd(clean bool) {
 	for _, j := range m.all {
 		if j.stored.has(fateOpen | fateDead) {
 			m.note(j, "the engine ends (clean: %t)", clean)
+		}
+		if j.doomed {
+			m.beforeFreeing(j)
 		}
 		j.running, j.doomed, j.sent, j.retryAt, j.diedAt = false, false, false, time.Time{}, time.Time{}
 		if clean {

@@ -51,6 +51,7 @@ func playJobs(h *queueHistory, counts *jobsStats) error {
 	}
 	return playBoots(h, m, between(r, 2, 5), 100, func(base *queueBoot[*jobsModel], load bool) bool {
 		b := &jobsBoot{queueBoot: base, jobsShape: shape}
+		m.hasDiskFailed = b.fault.hit
 		b.run(load)
 		return true
 	})
@@ -133,6 +134,7 @@ func (b *jobsBoot) open() bool {
 	if !b.openWith(o, topics...) {
 		return false
 	}
+	b.observe((*jobsModel).onOpened)
 	b.jobs = b.eng.Jobs(queueName)
 	return b.openProducers()
 }
