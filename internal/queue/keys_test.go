@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -66,6 +67,25 @@ func TestNewLimitAppliesToARevivedJob(t *testing.T) {
 		f.find(query.Filter{})
 		kit.Eq(f, "revived", kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{Offset: new(int64(0))}))(f), 1)
 		kit.Eq(f, "order", f.drain(), []string{"0/1", "1/1"})
+	})
+}
+
+// Records with the same bad header die unread, and share a span although their keys differ.
+func TestRevivedJobsOfOneSpanGetTheirOwnKeys(t *testing.T) {
+	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
+		tooLong := strings.Repeat("x", 256)
+		f.log.add(record{key: "b", id: tooLong}, record{key: "a", id: tooLong}, record{key: "a", id: tooLong})
+		f.wantDrained()
+		kit.Eq(f, "dead spans", f.entries(jobtable.Dead.Index()), 1)
+		f.settings.PerKey = 1
+		f.reopen(0)
+		f.wantDrained()
+		f.log.add(record{key: "a", due: time.Second})
+		f.find(query.Filter{})
+		time.Sleep(time.Minute)
+		f.find(query.Filter{})
+		kit.Eq(f, "revived", kit.Must(f.queue.Operator.RunNow(f.Context(), query.Filter{}))(f), 3)
+		f.take("0/1", "1/1")
 	})
 }
 

@@ -129,10 +129,15 @@ func (g *Grouping) regroupSpan(span jobtable.Job) error {
 	return err
 }
 
-// AddMissingKey gives a dead job that is about to be revived its key, so that no later job of that key overtakes it. The job lacks the
-// key if the queue did not need keys when it started. If its record cannot be read now, it gets the key at its next start.
+// MayLackKey reports whether dead jobs may have keys that the table does not know, because the queue did not need keys when they died.
+func MayLackKey(q *ledger.Queue, span *jobtable.Job) bool {
+	return span.State.IsDead() && span.Key == 0 && !span.Is(jobtable.NeverRead) && q.NeedsKeys()
+}
+
+// AddMissingKey gives a single job that is about to be revived its key, so that no later job of that key overtakes it. If its record
+// cannot be read now, it gets the key at its next start.
 func AddMissingKey(p *ledger.Partition, job *jobtable.Job) {
-	if job.Key != 0 || job.Followers > 0 || !p.Queue.NeedsKeys() || !p.Look() {
+	if !MayLackKey(p.Queue, job) || job.Followers > 0 || !p.Look() {
 		return
 	}
 	if rec, ok := p.KnownRecordAt(job.Offset); ok && rec.Key != nil {

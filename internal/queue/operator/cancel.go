@@ -104,7 +104,7 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 		err = copying.CatchUp(ctx)
 	}
 	if err == nil {
-		n, err = o.change(ctx, f, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+		n, err = o.change(ctx, query.Query{Filter: f}, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 			if isSpared, err := sparesUndo(&f, p, &part); isSpared || err != nil {
 				return 0, err
 			}

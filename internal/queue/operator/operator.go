@@ -61,7 +61,7 @@ type changeFunc func(p *ledger.Partition, span, part jobtable.Job) (int64, error
 
 // change applies fn to the selected jobs, durably, and returns how many it has changed. It skips what it cannot read, and returns the
 // first error.
-func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n int64, first error) {
+func (o *Operator) change(ctx context.Context, selection query.Query, fn changeFunc) (n int64, first error) {
 	if o.queue.IsReadOnly {
 		return 0, kafka.ErrReadOnly
 	}
@@ -72,7 +72,8 @@ func (o *Operator) change(ctx context.Context, f query.Filter, fn changeFunc) (n
 			n += changed
 		}
 	}
-	for _, err := range o.reader.Chunks(ctx, &query.Query{Filter: f, NoRecords: true, NoHistory: true}, apply) {
+	selection.NoRecords, selection.NoHistory = true, true
+	for _, err := range o.reader.Chunks(ctx, &selection, apply) {
 		first = cmp.Or(first, err)
 	}
 	if n == 0 && first != nil {
@@ -103,7 +104,7 @@ func selector(f query.Filter) func(*ledger.Partition, jobtable.Job) bool {
 func (o *Operator) Reschedule(ctx context.Context, f query.Filter, at time.Time) (int64, error) {
 	f.NarrowTo(slices.Concat(rules.ReadyStates, []jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.Retrying}))
 	e := rules.Event{Kind: rules.Rescheduled, Until: rules.DueMillis(at)}
-	return o.change(ctx, f, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+	return o.change(ctx, query.Query{Filter: f}, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
 		if part.Is(jobtable.NeverRead) {
 			return 0, nil
 		}

@@ -38,7 +38,7 @@ func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
 	}
 	o.classifyForRevival(ctx, &f)
 	r := Revival{operator: o, filter: f, selects: selector(f)}
-	n, err := o.change(ctx, f, r.runOrDefer)
+	n, err := o.change(ctx, query.Query{Filter: f, IsRevival: true}, r.runOrDefer)
 	if len(r.parents) == 0 {
 		return n, err
 	}
@@ -187,9 +187,7 @@ func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules
 		return 0, nil
 	}
 	e.IsSuperseded = part.State.IsDead() && part.Is(jobtable.Superseded)
-	if part.State.IsDead() {
-		keys.AddMissingKey(p, &part)
-	}
+	keys.AddMissingKey(p, &part)
 	err := notes.Hurry(p, &part)
 	if err == nil && part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
 		e.IsDuplicate, err = o.ids.IsDuplicate(p, part.ID, nil, true)

@@ -33,6 +33,9 @@ type Query struct {
 	NoRecords bool
 	// NoHistory takes the finished jobs from the remembered ids, also in a queue that has a history.
 	NoHistory bool
+	// IsRevival says that the caller calls keys.AddMissingKey for each job before the lock is released. Jobs that may lack their keys then
+	// come one by one, and the reads of their records count against the budget.
+	IsRevival bool
 
 	// These are for ByState.
 	From Position

@@ -67,13 +67,17 @@ func (s *selector) appendMatching(selected []Job, span jobtable.Job, from, to in
 	if !f.wantsStatus(&part) || p.Queue.HasExpired(&part) || (f.Key != nil && knowsKey && span.Key != s.keyHash) {
 		return selected, end
 	}
-	if s.query.NoRecords && knowsKey && f.Kind == "" {
+	needsRecord := !s.query.NoRecords || !knowsKey || f.Kind != ""
+	if !needsRecord && !(s.query.IsRevival && keys.MayLackKey(p.Queue, &part)) {
 		return append(selected, Job{TopicPartition: p.TP, Status: part, Home: p, span: span}), end
 	}
 
 	for offset := from; offset < to; offset++ {
 		job := Job{TopicPartition: p.TP, Status: span.Cut(offset, offset+1), Home: p, span: span}
-		if s.readRecord(&job) {
+		if !needsRecord {
+			p.KnownRecordAt(offset) // only for its cost; see Query.IsRevival
+		}
+		if !needsRecord || s.readRecord(&job) {
 			selected = append(selected, job)
 		}
 		if s.isFull(selected) && offset+1 < to {
