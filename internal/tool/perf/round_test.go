@@ -439,7 +439,8 @@ func TestSlowLink(t *testing.T) {
 	withLab(t, func(l *lab) {
 		link := slowlink.New(wire.Dialer(l.engine), slowlink.Config{Rate: slowlink.Mbit, RoundTrip: 100 * ms})
 		defer link.Close()
-		o := l.options("record-size=1000 groups=0 warmup=5s duration=20s")
+		// One acknowledgement covers seconds of the link, so the rate of a shorter round depends on where it begins and ends.
+		o := l.options("record-size=1000 groups=0 warmup=5s duration=60s")
 		o.Targets[0].Connect = func(ctx context.Context, _ Needs) (stream.Client, error) {
 			return cluster.Connect(ctx, []string{"127.0.0.1:9092"}, &cluster.Options{Dial: link.Dial})
 		}
