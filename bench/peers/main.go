@@ -8,7 +8,7 @@
 //	go run -C bench/peers . -run '^P5' -systems 'Runnel|bbolt'
 //	go run -C bench/peers . -json > results.json
 //	go run -C bench/peers . -from $PWD/results.json -charts $PWD/charts
-//	go run -C bench/peers . -compare main,HEAD       Runnel at two commits, taking turns
+//	go run -C bench/peers . -compare main,HEAD       Runnel at two commits from release 8 on, taking turns
 //	go run -C bench/peers . -kafka HOST:PORT         also an Apache Kafka broker
 //	go run -C bench/peers . -postgres URL            also River, DBOS and the outbox on a PostgreSQL server
 //

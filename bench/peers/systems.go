@@ -23,7 +23,7 @@ import (
 const adapters = "github.com/runnelmq/runnel/bench/peers/systems/"
 
 // peers are all systems beside those of the program bench. Their order decides their colours in the charts.
-var peers = slices.Concat(alternatives, brokers, recentSystems, stateSystems, linkSystems)
+var peers = slices.Concat(alternatives, brokers, serviceSystems, stateSystems, linkSystems)
 
 var riverStyles = []store.Style{store.Typed, store.Keyed}
 

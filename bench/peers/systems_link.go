@@ -1,5 +1,3 @@
-//go:build !nolink
-
 package main
 
 import (

@@ -1,5 +1,3 @@
-//go:build !nostate && !nonexmark
-
 package main
 
 import (

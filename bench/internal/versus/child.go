@@ -51,7 +51,7 @@ func RunTrialIfChild(peers []System) {
 		err := json.Unmarshal([]byte(spec), &t)
 		if err == nil {
 			defer runtime.KeepAlive(t.liveHeap())
-			err = errors.ErrUnsupported // the build for an old commit lacks some systems
+			err = fmt.Errorf("there is no system %q", t.System)
 			for _, s := range withOwnSystems(peers) {
 				if s.Name == t.System {
 					err = t.run(ctx, s)

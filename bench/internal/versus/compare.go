@@ -11,22 +11,6 @@ import (
 	"strings"
 )
 
-// features are what an old commit may lack: it has one if a directory contains some code. A build tag leaves out the
-// adapters that need it.
-var features = []struct{ dir, code, tagWithout string }{
-	{"stream", "NewQueue(", "noqueue"},
-	{"stream", "Engine) Compact(", "nocompact"},
-	{"stream/job", "func Try[", "nojob"},
-	{"stream/outbox", "package outbox", "nooutbox"},
-	{"stream/cluster", "FullQueues", "nofullqueues"},
-	{"stream/state", "package state", "nostate"},
-	{"stream/state", ") Drain(", "nonexmark"},
-	{"stream/state", "Strict bool", "nonexmark"},
-	{"stream/state", "Strict bool", "nostrict"},
-	{"stream/state", "Shards) Ready(", "noshards"},
-	{"stream/cluster", "MaxRequestsInFlight", "nolink"},
-}
-
 // addCommits builds this program with the engine of each commit. Both run the workloads of the working tree.
 func (r *runner) addCommits(ctx context.Context) error {
 	repo, err := command(ctx, "", "git", "rev-parse", "--show-toplevel")
@@ -46,21 +30,11 @@ func (r *runner) addCommits(ctx context.Context) error {
 			return err
 		}
 		source, program := filepath.Join(tree, "bench", "peers"), tree+".exe"
-		tags := ""
-		for _, feature := range features {
-			if _, err := command(ctx, repo, "git", "grep", "-qF", feature.code, hash, "--", feature.dir); err != nil {
-				tags += "," + feature.tagWithout
-			}
-		}
-		_, err = command(ctx, source, "go", "build", "-tags", tags, "-mod=mod", "-buildvcs=false", "-o", program)
-		if err != nil {
-			return err
+		if _, err := command(ctx, source, "go", "build", "-mod=mod", "-buildvcs=false", "-o", program); err != nil {
+			return fmt.Errorf("build the benchmark with the engine of %s, which must be release 8 or later: %w", hash, err)
 		}
 		for _, s := range r.systems {
-			c := &contender{
-				System: s, label: s.Name + " " + age + " " + hash, rank: s.Role,
-				program: program, tags: tags, source: source,
-			}
+			c := &contender{System: s, label: s.Name + " " + age + " " + hash, rank: s.Role, program: program, source: source}
 			if i == 0 && s.Role == Subject {
 				c.rank = Peer
 			}

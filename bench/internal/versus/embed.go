@@ -56,7 +56,7 @@ func measureEmbedding(ctx context.Context, c *contender, t trial) (harness.Sampl
 	if err != nil {
 		return nil, err
 	}
-	_, err = command(ctx, c.source, "go", "build", "-tags", c.tags, "-ldflags=-s -w", "-o", program, source)
+	_, err = command(ctx, c.source, "go", "build", "-ldflags=-s -w", "-o", program, source)
 	if err != nil {
 		return nil, fmt.Errorf("this row needs the go command and must run in bench/peers: %w", err)
 	}

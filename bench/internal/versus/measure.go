@@ -26,7 +26,6 @@ type contender struct {
 	rank    Role   // in this run; the old commit of a comparison is a peer
 	program string // runs its trials
 	source  string // the directory of this module; "": the current one
-	tags    string // for builds in source
 	filled  string // the directory of the log that it reads, once that is written
 }
 

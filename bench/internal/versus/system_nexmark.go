@@ -1,5 +1,3 @@
-//go:build !nonexmark && !nostate
-
 package versus
 
 import (

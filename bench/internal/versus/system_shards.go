@@ -1,5 +1,3 @@
-//go:build !noshards && !nostate
-
 package versus
 
 import (

@@ -1,5 +1,3 @@
-//go:build !nostate
-
 package versus
 
 import (

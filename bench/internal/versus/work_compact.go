@@ -1,5 +1,3 @@
-//go:build !nocompact
-
 package versus
 
 import (

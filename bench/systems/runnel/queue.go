@@ -1,5 +1,3 @@
-//go:build !noqueue
-
 package runnel
 
 import (

@@ -1,5 +1,3 @@
-//go:build !nojob
-
 // Package runneljob adapts the typed jobs of stream/job, with its default settings.
 package runneljob
 

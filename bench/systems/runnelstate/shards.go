@@ -1,5 +1,3 @@
-//go:build !noshards
-
 package runnelstate
 
 import (
@@ -91,9 +89,9 @@ func (f fleet) input() state.Input[usage.Event] {
 // config has a clock that stands still without events, as that of newProcessor does.
 func (f fleet) config(instance int) state.Config {
 	address := fmt.Sprint("instance-", instance)
-	return strict(state.Config{
-		Name: f.Name, Dir: filepath.Join(f.Dir, address), Address: address, Idle: -1, Logger: slog.New(slog.DiscardHandler),
-	})
+	return state.Config{
+		Name: f.Name, Dir: filepath.Join(f.Dir, address), Address: address, Strict: true, Idle: -1, Logger: slog.New(slog.DiscardHandler),
+	}
 }
 
 // fill creates the input with a backlog.

@@ -1,5 +1,3 @@
-//go:build !noshards
-
 package runnelstate
 
 import (

@@ -53,7 +53,7 @@ func cacheIn(dir string) string { return filepath.Join(dir, "cache") }
 
 func newProcessor(engine *stream.Engine, dir string) (*state.Processor, error) {
 	// The clock stands still without events, so that no window closes while the results are read.
-	return state.New(engine, strict(state.Config{Name: "bench", Dir: cacheIn(dir), Idle: -1, Logger: slog.New(slog.DiscardHandler)}))
+	return state.New(engine, state.Config{Name: "bench", Dir: cacheIn(dir), Strict: true, Idle: -1, Logger: slog.New(slog.DiscardHandler)})
 }
 
 // start runs a processor until stop is called. The processor's other methods return the error of Run.

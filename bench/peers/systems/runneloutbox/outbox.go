@@ -1,5 +1,3 @@
-//go:build !nooutbox
-
 // Package runneloutbox adapts a queue of Runnel whose jobs come through an outbox in SQLite or PostgreSQL.
 package runneloutbox
 

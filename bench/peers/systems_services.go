@@ -1,5 +1,3 @@
-//go:build !nofullqueues
-
 package main
 
 import (
@@ -13,8 +11,8 @@ import (
 
 func callersApart(r catalog.Row) bool { return r.Instances.CallersApart }
 
-// recentSystems are those of the suites catalog.Workers, catalog.Remote and catalog.Idle.
-var recentSystems = []versus.System{
+// serviceSystems are those of the suites catalog.Workers, catalog.Remote and catalog.Idle.
+var serviceSystems = []versus.System{
 	{
 		Name: "Runnel, workers", Role: versus.Subject, Suite: catalog.Workers, OpenQueue: runnelworkers.OpenServed,
 		Only: func(r catalog.Row) bool { return r.Kind != catalog.Scripted },
