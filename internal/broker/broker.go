@@ -54,18 +54,15 @@ const maxSyncs = 4
 // Broker is an open directory. It opens and closes the store, the journal and the background tasks, which its subjects
 // share. All methods, also those of the subjects, are safe for concurrent use and return kafka.ErrClosed after Close.
 type Broker struct {
-	// The subjects are embedded so that programs which call their methods on stream.Engine.Broker keep compiling. Code of
-	// this module names the subject, as in b.Catalog.Topic.
-	*Servers      // the protocol servers, which Close closes first
-	*Transactions // transactional ids and their transactions
-	*Producers    // producer ids and named producers
-	*GroupAdmin   // describing and deleting consumer groups
-	*Offsets      // committed offsets
-	*QueueAdmin   // queues by name
-	*Backups      // taking and reading backups
-	*Verifier     // the search for damage
-	*Catalog      // topics and their partitions
-
+	Servers       *Servers       // the protocol servers, which Close closes first
+	Transactions  *Transactions  // transactional ids and their transactions
+	Producers     *Producers     // producer ids and named producers
+	GroupAdmin    *GroupAdmin    // describing and deleting consumer groups
+	Offsets       *Offsets       // committed offsets
+	QueueAdmin    *QueueAdmin    // queues by name
+	Backups       *Backups       // taking and reading backups
+	Verifier      *Verifier      // the search for damage
+	Catalog       *Catalog       // topics and their partitions
 	Remote        *Remote        // the remote copy, and the waits for it
 	Subscriptions *Subscriptions // what groups have subscribed to
 
