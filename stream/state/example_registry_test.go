@@ -38,19 +38,6 @@ func (c schemaCodec) fetchSchema() error {
 	return nil
 }
 
-// fakeRegistry is an http.RoundTripper that is away until a time.
-type fakeRegistry struct{ awayUntil time.Time }
-
-func (f fakeRegistry) RoundTrip(*http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	if time.Now().Before(f.awayUntil) {
-		w.WriteHeader(http.StatusServiceUnavailable)
-	} else {
-		fmt.Fprint(w, `{"schema": "\"string\""}`)
-	}
-	return w.Result(), nil
-}
-
 func startCopier(t *testing.T, c stream.Client, registry *http.Client) {
 	p, err := state.New(c, state.Config{Name: "copier"})
 	if err != nil {
@@ -66,7 +53,15 @@ func startCopier(t *testing.T, c stream.Client, registry *http.Client) {
 
 func TestRegistryIsAway(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
-		startCopier(t, eng, &http.Client{Transport: fakeRegistry{time.Now().Add(5 * time.Second)}})
+		awayUntil := time.Now().Add(5 * time.Second)
+		registry := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if time.Now().Before(awayUntil) {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			fmt.Fprint(w, `{"schema": "\"string\""}`)
+		}))
+		startCopier(t, eng, registry.Client())
 		streamtest.Produce(t, eng, "orders", "tea")
 		streamtest.WaitCaughtUp(t, eng, "copier")
 		streamtest.RequireValues(t, streamtest.ReadAll(t, eng, "copies"), "tea")
