@@ -53,10 +53,6 @@
 //	./stream/web          Many, OpenPage     the screens of the web page, and what an open page costs a producer
 //	./stream/cluster      Produce            producing to Kafka, beside franz-go alone; it needs -kafka 1
 //	./cmd/runnel          Growth, Topics     every method of Admin and every command, at several sizes
-//
-// # Tests
-//
-// The benchmark's own tests have a build tag, so that go test ./... does not build them: go test -tags alltests ./bench/...
 package main
 
 import (

@@ -11,6 +11,6 @@ import (
 
 // This folder has the examples, and the tests that need them or the package's sources. All other tests are in the folder tests.
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	goleak.VerifyTestMain(m)
 }

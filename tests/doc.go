@@ -11,7 +11,7 @@
 //	lint        the rules for layers, imports, statements and words, and the counts that keep builds quick
 //	repo        what the last two share
 //
-// Run their short form from the root of the repository:
+// Run their plain form from the root of the repository:
 //
 //	go test -C tests ./...
 package tests

@@ -245,7 +245,7 @@ further_loads='^(TestBacklogThatFillsTheDiskDrains|TestHistoryGivesWayToASteadyP
 # The long form of a package. Where that would take most of the gate's time, it has fewer rounds, and a step of -long has all.
 step_long() {
   local run=(test_only -tags alltests -long -skip "$machine_tests")
-  export RUNNEL_TEST_FORM=short # no real syncs, since only simulated disks lose power here: see kit.ShortForm
+  export RUNNEL_TEST_FORM=plain # no real syncs, since only simulated disks lose power here: see kit.PlainForm
   if [[ $1 == stream* ]]; then
     export CGO_ENABLED=1 # with cgo, the limits of the tests on Go's heap leave no room for pebble's caches
   fi

@@ -179,7 +179,7 @@ step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fl
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestDeployFromTheRelease 1 -upgrade; }
 
-step_largejobs() { RUNNEL_TEST_FORM=short verbose -run . ./stream/{job,cron} -long="$(size true false)"; }
+step_largejobs() { RUNNEL_TEST_FORM=plain verbose -run . ./stream/{job,cron} -long="$(size true false)"; }
 step_streams() { long tests/streams . 1:0.1 -streams; }
 
 # The third round is the first that kills a broker.

@@ -24,6 +24,6 @@ func TestMain(m *testing.M) {
 	if err := errors.Join(realminio.SetEnvironment(), os.Unsetenv(keyVariable)); err != nil {
 		panic(err)
 	}
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	m.Run()
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	goleak.VerifyTestMain(m)
 }
 

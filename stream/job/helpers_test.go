@@ -270,7 +270,7 @@ func (r *rig) step(ctx ctxType, name string) (string, error) {
 	})
 }
 
-// sized returns small for a worker in the short form, and otherwise full.
+// sized returns small for a worker in the plain form, and otherwise full.
 func sized[T any](r *rig, small, full T) T {
 	if r.client == r.eng {
 		return full

@@ -142,7 +142,7 @@ func (d *smallDisk) history() (jobs int) {
 	return jobs
 }
 
-// eachLoad runs fn with a disk of 128 MiB and many kinds of jobs. The short form has a smaller disk, larger jobs, and one kind.
+// eachLoad runs fn with a disk of 128 MiB and many kinds of jobs. The plain form has a smaller disk, larger jobs, and one kind.
 func eachLoad(t *testing.T, fn func(d *smallDisk)) {
 	size := kit.Size(100_000, 8000)
 	for name, l := range map[string]load{

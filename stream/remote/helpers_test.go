@@ -11,7 +11,7 @@ import (
 // The test of what all stores promise is in package bucket, which can import them all.
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	os.Exit(m.Run())
 }
 

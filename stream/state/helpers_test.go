@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // the heap is small, and the scenarios on a cluster allocate much
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	os.Exit(m.Run())
 }
 

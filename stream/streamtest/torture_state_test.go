@@ -228,7 +228,7 @@ func TestTortureDoesNotWaitForATimer(t *testing.T) {
 	streamtest.Torture(t, 1, w.workload, w.check)
 }
 
-// An effect outside the Tx is found, and is the one cause that the report names. The short form does not wait for a crash to hit it.
+// An effect outside the Tx is found, and is the one cause that the report names. The plain form does not wait for a crash to hit it.
 func TestTortureFindsAnEffectInAProcessor(t *testing.T) {
 	w := tillProgram{hasEffect: true, skipsWait: true, failsCommit: !kit.Long()}
 	report := streamtest.TortureReport(t, kit.Size(1, 1000), 0, w.workload, w.check)

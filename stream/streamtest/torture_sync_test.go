@@ -168,7 +168,7 @@ func matchesLog(t *streamtest.Trial[projectionDB], c stream.Client, db *projecti
 	streamtest.RequireValues(t, streamtest.ReadAll(t, c, "in"), slices.Clone(db.events)...)
 }
 
-// eachProjection runs a subtest for each pair of a writer and a reader. The short form has some of them.
+// eachProjection runs a subtest for each pair of a writer and a reader. The plain form has some of them.
 func eachProjection(
 	t *testing.T, visibility stream.Visibility, fn func(*testing.T, func(*streamtest.Trial[projectionDB], stream.Client) error),
 ) {

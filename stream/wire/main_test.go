@@ -8,6 +8,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	m.Run()
 }

@@ -6,7 +6,7 @@
 // # Structure
 //
 // A workload (*_workload.go) derives its calls from a seed. Its model (*_model.go) records what was sent and
-// acknowledged. A mismatch is a *Failure that names the seed and the invariant. Tests run a short form; flags make them
+// acknowledged. A mismatch is a *Failure that names the seed and the invariant. Tests run a plain form; flags make them
 // long.
 //
 //   - Campaign (campaign.go) runs LogWorkload, EngineWorkload or TxnWorkload on a simulated disk. It takes images,

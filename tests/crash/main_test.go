@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(manyLogsEnv) != "" {
 		broker.FewLogs = 0
 	}
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	if env := os.Getenv(killChildEnv); env != "" {
 		runAsChild(env, KillWorkload)
 	}

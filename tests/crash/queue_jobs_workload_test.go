@@ -17,7 +17,7 @@ import (
 func TestJobsAsAModel(t *testing.T) { runQueueCampaign(t, kit.Rounds(8, 100), playJobs) }
 
 // jobsLargeEvery is the interval of the seeds whose histories have thousands of jobs. The queue works in chunks of up to
-// 512. The short form has none, unless -seed asks for one.
+// 512. The plain form has none, unless -seed asks for one.
 const jobsLargeEvery = 50
 
 // A jobsShape holds what is fixed for a history.
@@ -46,7 +46,7 @@ func playJobs(h *queueHistory, counts *jobsStats) error {
 	}
 	shape := jobsShape{burst: 12, keys: between(r, 1, 4), ids: between(r, 3, 20), deleteFinished: chance(r, 0.5)}
 	shape.lookups, shape.longTxns, shape.timestamps = []float64{0, 0.2, 1, 1}[r.IntN(4)], chance(r, 0.5), chance(r, 0.25)
-	if h.seed%jobsLargeEvery == 0 && (!kit.ShortForm() || kit.SeedOr(0) != 0) {
+	if h.seed%jobsLargeEvery == 0 && (!kit.PlainForm() || kit.SeedOr(0) != 0) {
 		shape.burst, shape.keys, shape.ids = 1500, []int{1, 3, 700}[r.IntN(3)], 1000
 	}
 	return playBoots(h, m, between(r, 2, 5), 100, func(base *queueBoot[*jobsModel], load bool) bool {

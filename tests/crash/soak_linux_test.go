@@ -70,7 +70,7 @@ func soakChild(t *testing.T, dir string, seed uint64) {
 }
 
 const (
-	soakLives     = 4  // engine runs in the short form
+	soakLives     = 4  // engine runs in the plain form
 	soakMostExtra = 10 // further runs, while an intended case is missing
 	soakPart      = 64 << 10
 	soakKeys      = 300

@@ -145,7 +145,7 @@ func (f *soakUsage) open(s *soaker) {
 }
 
 // closed measures the process after Close and checks that no file of the directory is in use. It logs a row every
-// minute, or every time in the short form.
+// minute, or every time in the plain form.
 func (f *soakUsage) closed(s *soaker) {
 	if left := openFiles(s.t, s.dir); len(left) > 0 {
 		s.t.Errorf("B1: the engine is closed, and these files are open: %v", left)

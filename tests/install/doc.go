@@ -4,7 +4,7 @@
 // they run the program against the working tree, and install Runnel from a git repository and from a module zip, both made from
 // the working tree. That needs git, and no network: dependencies come from the module cache, which "go mod tidy" fills.
 //
-// The short form checks the pages under docs/: their Go examples compile, their relative links resolve, and the
+// The plain form checks the pages under docs/: their Go examples compile, their relative links resolve, and the
 // tests that they cite exist. It checks the manual's unit, image and manifests. It runs the scripts that keep the nested
 // modules in step with the engine, and the gate with made-up steps.
 package install

@@ -157,12 +157,12 @@ func TestReachIsCounted(t *testing.T) {
 }
 
 // maxTestBinaries limits the binaries of go test ./... in the engine's module. Each is linked anew in every run.
-const maxTestBinaries = 60
+const maxTestBinaries = 81
 
-// testBuilds returns the binaries that go test ./... links in dir with these build tags. It also returns the packages that it compiles
-// once more because they import a package with inner tests, whose other tests import them.
-func testBuilds(t *testing.T, dir, tags string) (binaries, compiledAgain []string) {
-	for _, p := range listPackages(t, dir, "linux/amd64", "-test", "-tags", tags, "./...") {
+// testBuilds returns the binaries that go test ./... links in dir. It also returns the packages that it compiles once more
+// because they import a package with inner tests, whose other tests import them.
+func testBuilds(t *testing.T, dir string) (binaries, compiledAgain []string) {
+	for _, p := range listPackages(t, dir, "linux/amd64", "-test", "./...") {
 		if p.isTestBinary() {
 			binaries = append(binaries, p.ImportPath)
 		} else if p.ForTest != "" && !strings.HasPrefix(p.ImportPath, p.ForTest+" ") && !strings.HasPrefix(p.ImportPath, p.ForTest+"_test ") {
@@ -174,11 +174,10 @@ func testBuilds(t *testing.T, dir, tags string) (binaries, compiledAgain []strin
 
 // go test ./... links few binaries, and compiles no package again for the tests of another.
 func TestBuildsOfTests(t *testing.T) {
-	binaries, _ := testBuilds(t, repo.Root, "")
+	binaries, compiledAgain := testBuilds(t, repo.Root)
 	if len(binaries) > maxTestBinaries {
 		t.Errorf("there are %d test binaries, and may be %d: put a few tests beside others", len(binaries), maxTestBinaries)
 	}
-	_, compiledAgain := testBuilds(t, repo.Root, allTestsTag)
 	for _, p := range compiledAgain {
 		t.Errorf("%s is compiled again: move the tests that import it to a folder tests below their package", p)
 	}
@@ -194,44 +193,7 @@ func TestBuildsOfTestsAreCounted(t *testing.T) {
 		"low/tests/a_test.go": {Data: []byte(`package low_test; import _ "m/high"`)},
 		"high/high.go":        {Data: []byte(`package high; import _ "m/low"`)},
 	}))
-	binaries, compiledAgain := testBuilds(t, dir, "")
+	binaries, compiledAgain := testBuilds(t, dir)
 	kit.Eq(t, "binaries", binaries, []string{"m/low.test", "m/low/tests.test"})
 	kit.Eq(t, "compiled again", compiledAgain, []string{"m/high [m/low.test]"})
-}
-
-// treesWithTaggedTests are the trees whose tests go test ./... does not build. It reaches their code through the tests of the public
-// packages and of the command, except for the benchmark.
-var treesWithTaggedTests = []string{"bench", "internal/processor", "internal/tool", "internal/torture", "internal/workers"}
-
-// checkTestTags requires the tag alltests on each test file of those trees, and on no other file. A package that had it on only some
-// files would pass without the tag, and nothing would show that tests were left out.
-func checkTestTags(sources map[string]string) (findings []string) {
-	for name, src := range sources {
-		isInTree := func(tree string) bool { return within(name, tree) }
-		needsTag := strings.HasSuffix(name, "_test.go") && slices.ContainsFunc(treesWithTaggedTests, isInTree)
-		hasTag := strings.HasPrefix(src, "//go:build "+allTestsTag)
-		if needsTag && !hasTag {
-			findings = append(findings, fmt.Sprintf("%s: begin it with //go:build %s", name, allTestsTag))
-		} else if hasTag && !needsTag {
-			findings = append(findings, fmt.Sprintf("%s: remove the build tag %s; a slow test can call kit.Slow", name, allTestsTag))
-		}
-	}
-	return findings
-}
-
-func TestTagsOfTestsAreChecked(t *testing.T) {
-	const tagged, plain = "//go:build alltests\n\npackage p", "package p"
-	for _, c := range []struct {
-		name, src string
-		findings  int
-	}{
-		{"internal/tool/ops/a_test.go", tagged, 0},
-		{"internal/tool/ops/a_test.go", plain, 1},
-		{"internal/tool/ops/a.go", plain, 0},
-		{"internal/tool/ops/a.go", tagged, 1},
-		{"log/a_test.go", plain, 0},
-		{"log/a_test.go", tagged, 1},
-	} {
-		kit.Eq(t, fmt.Sprintf("findings for %s with %q", c.name, c.src), len(checkTestTags(map[string]string{c.name: c.src})), c.findings)
-	}
 }

@@ -34,7 +34,7 @@
 //	a test that reaches time.Sleep also reaches synctest.Test, streamtest.Run or Torture, so that its time is virtual
 //	in stream, the files producer*.go and consumer*.go use nothing of each other
 //	comments and messages use no words for persons
-//	testing.Short is not used; every package with tests imports internal/test/kit, which defines -long
+//	every package with tests imports internal/test/kit, which defines -long
 //	the examples are exempt from that, and import nothing internal, so that users can copy them
 //	the tests of stream are in package stream_test, so that stream is compiled once
 //	a test file is named after a file or a subdirectory of its package, or after a role such as helpers or example
@@ -45,7 +45,7 @@
 // The counts that keep builds quick, in build_test.go:
 //
 //	the methods of generic types that the main public packages reach; none is pebble's or btree's
-//	the test binaries of go test ./..., and which tests have the build tag alltests
+//	the test binaries of go test ./...
 //	no package is compiled again for the tests of another
 //
 // Each package of each module has steps of the gate that cover it: see steps_test.go and .ci/steps/choice.sh.

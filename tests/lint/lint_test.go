@@ -29,7 +29,7 @@ func TestTree(t *testing.T) {
 			acceptsLong[pkg] = acceptsLong[pkg] || strings.Contains(src, `"`+kitPath+`"`)
 		}
 	}
-	for _, f := range slices.Concat(checkPackages(t, sources), checkTestNames(sources), checkTestTags(sources)) {
+	for _, f := range slices.Concat(checkPackages(t, sources), checkTestNames(sources)) {
 		t.Error(f)
 	}
 	for pkg, ok := range acceptsLong {
@@ -203,7 +203,6 @@ func TestRulesBite(t *testing.T) {
 
 		{"log/a_test.go", imports(`. "time"`), dot},
 
-		{"log/a_test.go", uses("testing", "testing.Short()"), "not testing.Short"},
 		{"log/a_test.go", own("internal/test/kit"), ""},
 		{"examples/jobs/a_test.go", own("internal/test/kit"), "users copy"},
 		{"internal/kafka/a_test.go", own("internal/test/kit"), ""},

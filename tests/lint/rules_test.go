@@ -410,12 +410,11 @@ func (f *file) checkLayers(spec *ast.ImportSpec, to string) {
 // checkUses checks what is used of an imported package.
 func (f *file) checkUses(imp, name string) {
 	exit := imp == "os" && !f.test && f.layer <= adapters
-	short := imp == "testing"
 	var files []string
 	if !f.test && f.layer <= library && f.pkg != "internal/storage/vfs" {
 		files = fileFuncs[imp]
 	}
-	if !exit && !short && files == nil {
+	if !exit && files == nil {
 		return
 	}
 	ast.Inspect(f.ast, func(n ast.Node) bool {
@@ -427,8 +426,6 @@ func (f *file) checkUses(imp, name string) {
 			return true
 		}
 		switch used := sel.Sel.Name; {
-		case short && used == "Short":
-			f.report(sel.Pos(), "the short form is the default: use internal/test/kit, not testing.Short")
 		case exit && used == "Exit":
 			f.report(sel.Pos(), "os.Exit is for programs")
 		case slices.Contains(files, used):

@@ -18,9 +18,6 @@ import (
 	"github.com/runnelmq/runnel/tests/repo"
 )
 
-// allTestsTag is the build tag of the tests that go test ./... does not build.
-const allTestsTag = "alltests"
-
 // A listedPackage is what go list says about a package.
 type listedPackage struct {
 	ImportPath string // followed by " [p.test]" for the variant that the tests of p use
@@ -81,7 +78,7 @@ func (f importerFunc) Import(path string) (*types.Package, error) { return f(pat
 
 // check returns the errors of the packages at and below dir, with their tests, on a target such as "windows/386".
 func (c *typeChecker) check(t *testing.T, dir, target string) (findings []string) {
-	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "-tags", allTestsTag, "./..."))
+	_, findings = c.load(t, target, listPackages(t, dir, target, "-test", "./..."))
 	return findings
 }
 

@@ -1,5 +1,3 @@
-//go:build alltests
-
 package versus
 
 import (
@@ -20,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) {
 	RunTrialIfChild(nil)
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	os.Exit(m.Run())
 }
 

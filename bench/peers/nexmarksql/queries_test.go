@@ -44,7 +44,7 @@ func coarseEvents() []nexmark.Event {
 // Each query gives the rows of its SQL, both in a processor and in the benchmark's verifier.
 func TestQueries(t *testing.T) {
 	events := coarseEvents()
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	db := load(t, events)
 	for _, row := range catalog.Rows(catalog.Sizes{}) {
 		if !row.IsNexmark() {

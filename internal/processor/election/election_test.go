@@ -1,5 +1,3 @@
-//go:build alltests
-
 package election
 
 import (

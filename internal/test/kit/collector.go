@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// The short form has small heaps, on which the garbage collector would run hundreds of times a second. The long form and
+// The plain form has small heaps, on which the garbage collector would run hundreds of times a second. The long form and
 // benchmarks keep Go's default, since some of them measure memory. No flag is parsed yet, and many packages have no TestMain.
 func init() {
 	isMeasuring := func(arg string) bool { return strings.HasPrefix(arg, "-long") || strings.HasPrefix(arg, "-test.bench") }

@@ -1,9 +1,9 @@
 // Package kit holds what the tests of all packages share. It imports nothing of the module.
 //
-// Tests have two forms. Without -long, they have the short form:
+// Tests have two forms. Without -long, they have the plain form:
 //
-//	go test ./...                         # without the slow tests, and those that have a build tag
-//	go test -tags alltests -run . ./...   # all of it
+//	go test ./...          # all of it
+//	go test -short ./...   # without the tests that call Slow
 //
 // It is the same for root and an ordinary user. It needs no mounts, no tools but Go, no network, and no particular kernel
 // or file system. It asserts nothing about real time, except that a call that takes a minute counts as a hang. The long

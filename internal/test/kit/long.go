@@ -33,11 +33,11 @@ func LongOnly(t testing.TB, reason string) {
 	}
 }
 
-// Slow skips a test that only takes too long for go test ./.... It runs with -run, -long or the race detector.
+// Slow skips the test with -short. It is for a test that takes more than about 0.2 s.
 func Slow(t testing.TB) {
 	t.Helper()
-	if !Long() && buildSetting("-race") != "true" && flag.Lookup("test.run").Value.String() == "" {
-		t.Skip("slow: runs only with -run or -long")
+	if testing.Short() {
+		t.Skip("slow: runs only without -short")
 	}
 }
 
@@ -71,23 +71,23 @@ func buildSetting(key string) string {
 	return ""
 }
 
-// Size returns long if the tests run with -long, and short otherwise. It ignores -scale.
-func Size[T any](short, long T) T {
+// Size returns long if the tests run with -long, and plain otherwise. It ignores -scale.
+func Size[T any](plain, long T) T {
 	if Long() {
 		return long
 	}
-	return short
+	return plain
 }
 
 // Rounds returns how often a test repeats its work: the Size, multiplied by -scale, and at least 1.
-func Rounds(short, long int) int {
-	return atLeastOne(float64(Size(short, long)) * *scale)
+func Rounds(plain, long int) int {
+	return atLeastOne(float64(Size(plain, long)) * *scale)
 }
 
 // OneIn returns n for a test that tries one case in n: the Size, divided by -scale, and at least 1. A scale below 1
 // leaves it alone, so that the test still tries something.
-func OneIn(short, long int) int {
-	return atLeastOne(float64(Size(short, long)) / max(*scale, 1))
+func OneIn(plain, long int) int {
+	return atLeastOne(float64(Size(plain, long)) / max(*scale, 1))
 }
 
 func atLeastOne(n float64) int { return max(int(math.Round(n)), 1) }

@@ -1,6 +1,10 @@
 package kit
 
-import "testing"
+import (
+	"flag"
+	"strconv"
+	"testing"
+)
 
 // setFlags sets -long and -scale until the test ends.
 func setFlags(t *testing.T, long bool, factor float64) {
@@ -40,6 +44,29 @@ func TestLongOnlyAndSize(t *testing.T) {
 		})
 		if size := Size(false, true); ran != long || size != long {
 			t.Errorf("-long=%t: long test ran: %t, long size used: %t", long, ran, size)
+		}
+	}
+}
+
+// Only -short skips a slow test. A pattern for -run does not bring it back, and neither does -long.
+func TestSlowFollowsShort(t *testing.T) {
+	defer flag.Set("test.short", strconv.FormatBool(testing.Short()))
+	defer flag.Set("test.run", flag.Lookup("test.run").Value.String())
+	for _, isShort := range []bool{false, true} {
+		for _, pattern := range []string{"", "."} {
+			for _, long := range []bool{false, true} {
+				setFlags(t, long, 1)
+				Check(t, flag.Set("test.short", strconv.FormatBool(isShort)))
+				Check(t, flag.Set("test.run", pattern))
+				ran := false
+				t.Run("", func(t *testing.T) {
+					Slow(t)
+					ran = true
+				})
+				if ran == isShort {
+					t.Errorf("-short=%t -run=%q -long=%t: the slow test ran: %t", isShort, pattern, long, ran)
+				}
+			}
 		}
 	}
 }

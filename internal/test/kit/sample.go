@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// Sample treats all but one in n of the tests that call it as [Slow]. The test's name chooses, so go test ./... runs the same tests
-// each time.
+// Sample treats all but one in n of the tests that call it as [Slow]. The test's name chooses, so -short runs the same tests each time.
 func Sample(t testing.TB, n uint32) {
 	t.Helper()
 	if !isInSample(t.Name(), n) {

@@ -1,4 +1,4 @@
-//go:build alltests && unix
+//go:build unix
 
 package ops
 

@@ -125,7 +125,7 @@ func TestWeakSyncIsWarnedOf(t *testing.T) {
 	w.wantLogged(warning)
 }
 
-// The transactions read before they write, beside each other and the relay. The driver sqlite3 is linked with the tag mattn.
+// The transactions read before they write, beside each other and the relay.
 func TestSourcesOfTheGuide(t *testing.T) {
 	guide := kit.Must(os.ReadFile("../../../docs/guides/outbox.md"))(t)
 	sources := regexp.MustCompile("`(sqlite3?)` \\| `file:app.db(\\?.*)`").FindAllStringSubmatch(string(guide), -1)
@@ -133,7 +133,7 @@ func TestSourcesOfTheGuide(t *testing.T) {
 	for _, found := range sources {
 		t.Run(found[1], func(t *testing.T) {
 			if !slices.Contains(sql.Drivers(), found[1]) {
-				t.Skip("needs -tags mattn")
+				t.Skip("needs cgo")
 			}
 			w := newWorld(t, newSQLite(t))
 			w.closeDatabase()

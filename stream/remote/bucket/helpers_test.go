@@ -28,7 +28,7 @@ import (
 var withMinIO = flag.Bool("minio", false, "also test with the program minio, which must be on the PATH")
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	if err := realminio.SetEnvironment(); err != nil {
 		panic(err)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	if dir := os.Getenv(lockChild); dir != "" {
 		holdEngine(dir)
 	}

@@ -11,6 +11,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	goleak.VerifyTestMain(m)
 }

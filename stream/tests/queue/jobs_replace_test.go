@@ -135,7 +135,7 @@ func TestFirstLookupShowsEachIDOnce(t *testing.T) {
 			return int(jobs[0].Offset)
 		}, ids},
 	} {
-		if kit.ShortForm() && name != "list" && name != "duplicates" {
+		if kit.PlainForm() && name != "list" && name != "duplicates" {
 			continue
 		}
 		withJobTopics(t, name, 0, func(r *queueRig, config stream.QueueConfig) {

@@ -12,6 +12,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	vfs.SkipSyncs(kit.ShortForm())
+	vfs.SkipSyncs(kit.PlainForm())
 	goleak.VerifyTestMain(backendtest.Main{M: m})
 }

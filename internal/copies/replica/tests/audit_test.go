@@ -134,7 +134,7 @@ var harms = map[string]func(store *memstore.Store, name string){
 	"missing": func(store *memstore.Store, name string) { store.Remove(name) },
 }
 
-// eachHarm runs a test for each object of a copy and each harm to it. The short form has a fixed quarter of them. The machine is open.
+// eachHarm runs a test for each object of a copy and each harm to it. The plain form has a fixed quarter of them. The machine is open.
 func eachHarm(t *testing.T, test func(t *testing.T, m *machine, store *memstore.Store, harm func())) {
 	for i, count := 0, 1; i < count; i++ {
 		for j, kind := range slices.Sorted(maps.Keys(harms)) {

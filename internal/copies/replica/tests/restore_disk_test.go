@@ -20,7 +20,7 @@ import (
 
 // RestoreRemote works with real files on both sides, and describes what it has restored. (R6)
 func TestRestoreRemoteOnDisk(t *testing.T) {
-	defer vfs.SkipSyncs(vfs.SkipSyncs(kit.ShortForm()))
+	defer vfs.SkipSyncs(vfs.SkipSyncs(kit.PlainForm()))
 	store := remote.Dir(t.TempDir())
 	var then time.Time
 	withStore(t, func(t *testing.T, _ *memstore.Store) {

@@ -1,5 +1,3 @@
-//go:build alltests
-
 // These tests of package move import packages above it. Beside its inner tests, they would have those compiled again.
 package move_test
 

@@ -1,5 +1,3 @@
-//go:build alltests
-
 // These tests of package elected import packages above it. Beside its inner tests, they would have those compiled again.
 package elected_test
 

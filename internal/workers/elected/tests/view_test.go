@@ -1,5 +1,3 @@
-//go:build alltests
-
 package elected_test
 
 import (

@@ -1,5 +1,3 @@
-//go:build alltests
-
 // These tests of package keeper import packages above it. Beside its inner tests, they would have those compiled again.
 package keeper_test
 
