@@ -46,7 +46,7 @@ func WithMetaFixture(t *testing.T, fn func(f *MetaFixture)) {
 				Fill(t, f.Eng, p, i, i+1)
 			}
 			f.CommitAll(p, 5)
-			id := kit.Must(internals.Broker(f.Eng).Topic(p.Topic))(t).ID()
+			id := kit.Must(internals.Broker(f.Eng).Catalog.Topic(p.Topic))(t).ID()
 			f.Prefix[p] = "\x02" + string(id[:]) + "\x00\x00\x00\x00"
 		}
 		if f.Prefix[f.A] > f.Prefix[f.B] {

@@ -73,7 +73,7 @@ func TestLagBehindTransactionsIsCountedOnce(t *testing.T) {
 			reads.Add(int64(op.Len))
 			return nil
 		})
-		handle := kit.Must(kit.Must(internals.Broker(eng).Partition(rig.TP("t", 0)))(t).Log())(t)
+		handle := kit.Must(kit.Must(internals.Broker(eng).Catalog.Partition(rig.TP("t", 0)))(t).Log())(t)
 		count := func(from, to int64, committed bool) (records, read int64) {
 			before := reads.Load()
 			records, _, err := handle.Backlog(from, to, committed)

@@ -188,7 +188,7 @@ func TestBackupWithASkippedLastBatch(t *testing.T) {
 	eng := openUntilCleanup(t, "/data", *internals.OnFS(disk, stream.Options{}))
 	rig.Create(t, eng, "a", 1)
 	rig.Fill(t, eng, rig.TP("a", 0), 0, 1)
-	pos := kit.Must(kit.Must(internals.Broker(eng).Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
+	pos := kit.Must(kit.Must(internals.Broker(eng).Catalog.Topic("a"))(t).Partitions()[0].Log())(t).BatchBytes()
 	rig.Fill(t, eng, rig.TP("a", 0), 1, 2)
 	overwriteAt(t, disk, "/data"+segmentZero+".log", pos+22)
 	kit.Is(t, eng.Backup(ctx, "/backup"), stream.ErrCorrupt)
@@ -207,8 +207,8 @@ func TestBackupSkipsProducerIDs(t *testing.T) {
 	o := *internals.OnFS(vfs.NewSim(1), stream.Options{})
 	eng := openUntilCleanup(t, "/data", o)
 	kit.Check(t, eng.Backup(t.Context(), "/backup"))
-	used := kit.Must(internals.Broker(eng).NewProducerID())(t)
-	if id := kit.Must(internals.Broker(openUntilCleanup(t, "/backup", o)).NewProducerID())(t); id <= used {
+	used := kit.Must(internals.Broker(eng).Producers.NewProducerID())(t)
+	if id := kit.Must(internals.Broker(openUntilCleanup(t, "/backup", o)).Producers.NewProducerID())(t); id <= used {
 		t.Errorf("id %d after %d", id, used)
 	}
 }

@@ -263,6 +263,6 @@ func TestRepairTurnsOffDeleteFinished(t *testing.T) {
 		f.Open()
 		f.Verify()
 		f.SkipCorrupt()
-		kit.Eq(f, "it is on", kit.Must(internals.Broker(f.Eng).Topic(f.A.Topic))(f).DeletesFinished(), false)
+		kit.Eq(f, "it is on", kit.Must(internals.Broker(f.Eng).Catalog.Topic(f.A.Topic))(f).DeletesFinished(), false)
 	})
 }

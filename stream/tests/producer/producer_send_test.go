@@ -211,7 +211,7 @@ func TestTimesHoldBehindASlowHandOver(t *testing.T) {
 // logHandleOf returns the current log handle of a partition.
 func logHandleOf(t *testing.T, eng *stream.Engine, tp stream.TopicPartition) *broker.LogHandle {
 	t.Helper()
-	return kit.Must(kit.Must(internals.Broker(eng).Partition(tp))(t).Log())(t)
+	return kit.Must(kit.Must(internals.Broker(eng).Catalog.Partition(tp))(t).Log())(t)
 }
 
 // batches returns the batches of a partition.

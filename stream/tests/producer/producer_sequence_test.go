@@ -372,7 +372,7 @@ func TestNameWhoseEpochsAreUsedUp(t *testing.T) {
 	first := batches(t, eng, rig.TP("a", 0))[0]
 	var epoch int16
 	for n := 0; epoch < math.MaxInt16-1; n++ {
-		_, id, e, err := internals.Broker(eng).OpenNamedProducer("n")
+		_, id, e, err := internals.Broker(eng).Producers.OpenNamedProducer("n")
 		kit.Check(t, err)
 		kit.Eq(t, "producer id", id, first.ProducerID())
 		epoch = e

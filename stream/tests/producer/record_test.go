@@ -205,7 +205,7 @@ func TestGreatestRecordPassesAmongOthers(t *testing.T) {
 				t.Errorf("BatchSize %d: %v", batchSize, err)
 			}
 		}
-		part := kit.Must(internals.Broker(eng).Partition(rig.TP("a", 0)))(t)
+		part := kit.Must(internals.Broker(eng).Catalog.Partition(rig.TP("a", 0)))(t)
 		c := kit.Must(part.Log())(t).NewCursor(0)
 		defer c.Close()
 		for {

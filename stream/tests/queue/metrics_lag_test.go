@@ -92,7 +92,7 @@ func TestMetricsReadNoLog(t *testing.T) {
 		q := r.queue(stream.QueueConfig{})
 		r.ok(q.Accept(r.ctx, kit.Must(q.Receive(r.ctx, 10))(t)...))
 		r.ok(q.Close(r.ctx))
-		bytes := kit.Must(kit.Must(internals.Broker(r.eng).Partition(rig.Jobs0))(t).Log())(t).BatchBytes()
+		bytes := kit.Must(kit.Must(internals.Broker(r.eng).Catalog.Partition(rig.Jobs0))(t).Log())(t).BatchBytes()
 
 		check := func(when string) {
 			t.Helper()
@@ -144,7 +144,7 @@ func TestLagTimeSurvivesACrash(t *testing.T) {
 func TestLagWithoutASketch(t *testing.T) {
 	withEngineRig(t, aboutTheEngine, 5, func(t *testing.T, r *queueRig) {
 		r.commit("g", rig.Jobs0, 2)
-		id := kit.Must(internals.Broker(r.eng).Topic("jobs"))(t).ID()
+		id := kit.Must(internals.Broker(r.eng).Catalog.Topic("jobs"))(t).ID()
 		r.ok(r.eng.Close())
 		store := kit.Must(meta.Open(meta.Options{FS: r.sim, Dir: "/data/meta"}))(t)
 		r.ok(errors.Join(store.SetSketch(meta.PartitionID{Topic: id}, nil), store.Sync(), store.Close()))

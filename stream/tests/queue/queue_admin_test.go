@@ -258,7 +258,7 @@ func TestQueueOutlastsMarkerRemoval(t *testing.T) {
 			r.send(r.producer(), stream.Record{Key: []byte("k"), Value: []byte("last")})
 			time.Sleep(10 * time.Minute)
 		}
-		f := kit.Must(kit.Must(internals.Broker(r.eng).Partition(rig.Jobs0))(t).Log())(t)
+		f := kit.Must(kit.Must(internals.Broker(r.eng).Catalog.Partition(rig.Jobs0))(t).Log())(t)
 		marker := f.NewCursor(1)
 		kit.Eq(t, "the first marker is gone", kit.Must(marker.Next(2))(t).Empty(), true)
 		marker.Close()

@@ -116,7 +116,7 @@ func (r *queueRig) fill(to stream.TopicPartition, first, end int) {
 		r.awaitArrival()
 		return
 	}
-	f := kit.Must(kit.Must(internals.Broker(r.eng).Partition(to))(r.t).Log())(r.t)
+	f := kit.Must(kit.Must(internals.Broker(r.eng).Catalog.Partition(to))(r.t).Log())(r.t)
 	r.ok(f.WaitDurable(r.ctx, f.EndOffset()))
 }
 

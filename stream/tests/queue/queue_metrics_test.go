@@ -292,7 +292,7 @@ func TestMetricsReportAnUnreadableQueue(t *testing.T) {
 		r.enqueue("", "a", in(time.Hour))
 		r.queue(stream.QueueConfig{})
 		r.jobs(stream.JobFilter{}, "a scheduled")
-		id := meta.PartitionID{Topic: kit.Must(internals.Broker(r.eng).Topic("jobs"))(t).ID()}
+		id := meta.PartitionID{Topic: kit.Must(internals.Broker(r.eng).Catalog.Topic("jobs"))(t).ID()}
 		r.ok(r.close())
 
 		// The store keeps the count of the jobs, and loses the jobs.
