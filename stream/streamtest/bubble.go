@@ -107,8 +107,8 @@ func explainStall(stacks []string) string {
 	}
 	if waiting := matching(stacks, stateIO); len(waiting) > 0 {
 		return "It cannot pass while a goroutine waits for a socket, a pipe or another process.\n" +
-			"Use streamtest.New, which runs in real time, or keep the I/O in memory: call an http.Handler with " +
-			"httptest.NewRecorder, connect with net.Pipe, and give Kafka clients KafkaBroker.Dial. Waiting are:\n\n" +
+			"Use streamtest.New, which runs in real time, or keep the I/O in memory: serve HTTP with " +
+			"httptest.NewTestServer, connect with net.Pipe, and give Kafka clients KafkaBroker.Dial. Waiting are:\n\n" +
 			strings.Join(waiting, "\n\n")
 	}
 	if waiting := matching(stacks, stateMutex); len(waiting) > 0 {
