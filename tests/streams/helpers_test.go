@@ -128,7 +128,7 @@ func startKafkaStreams(t *testing.T, program string) *kafkaStreams {
 	dir := t.TempDir()
 	classpathFile := filepath.Join(dir, "classpath")
 	mvn := exec.CommandContext(t.Context(), "mvn", "-B", "-q", "-f", "testdata/pom.xml", "-Dmdep.outputFile="+classpathFile,
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+		"org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath")
 	if out, err := mvn.CombinedOutput(); err != nil {
 		t.Fatalf("fetch Kafka Streams: %v\n%s", err, out)
 	}

@@ -1,5 +1,5 @@
 // Package realkafka runs Apache Kafka for tests: brokers from Maven's artifacts, on free loopback ports. It needs Maven
-// and Java 17 or later.
+// and Java 25.
 package realkafka
 
 import (
@@ -125,7 +125,9 @@ const pom = `<project><modelVersion>4.0.0</modelVersion>
 <groupId>test</groupId><artifactId>broker</artifactId><version>0</version>
 <dependencies>
 <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>%s</version></dependency>
-<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
+<!-- Kafka brings version 1 of this API, which would not find the logger below. -->
+<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-api</artifactId><version>2.0.20</version></dependency>
+<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>2.0.20</version></dependency>
 %s</dependencies></project>
 `
 
@@ -142,7 +144,7 @@ func (c *Cluster) resolve(ctx context.Context, version string, tools bool) error
 		return err
 	}
 	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+		"org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath")
 	mvn.Dir, mvn.Env = c.dir, append(os.Environ(), "MAVEN_OPTS="+quickStart+" "+os.Getenv("MAVEN_OPTS"))
 	if out, err := mvn.CombinedOutput(); err != nil {
 		return fmt.Errorf("fetch Kafka %s: %w\n%s", version, err, out)

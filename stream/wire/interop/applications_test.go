@@ -81,7 +81,7 @@ func buildApplication(t *testing.T, name, program string) string {
 	dir, source := t.TempDir(), filepath.Join("testdata", name)
 	classPath := dir + string(os.PathListSeparator) + filepath.Join(dir, "*")
 	runCommand(t, "mvn", "-B", "-q", "-f", filepath.Join(source, "pom.xml"), "-DoutputDirectory="+dir,
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies")
+		"org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies")
 	runCommand(t, "javac", "-proc:none", "-cp", classPath, "-d", dir, filepath.Join(source, program))
 	return classPath
 }

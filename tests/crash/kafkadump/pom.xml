@@ -10,8 +10,8 @@
 
   <properties>
     <!-- The script says both. -->
-    <kafka.artifact>kafka_2.13</kafka.artifact>
-    <kafka.version>4.2.2</kafka.version>
+    <kafka.artifact>kafka-tools</kafka.artifact>
+    <kafka.version>4.4.0</kafka.version>
   </properties>
 
   <dependencies>
@@ -20,11 +20,17 @@
       <artifactId>${kafka.artifact}</artifactId>
       <version>${kafka.version}</version>
     </dependency>
+    <!-- Kafka brings version 1 of this API, which would not find the logger below. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <!-- Warnings of Kafka's classes go to the standard error, where the script sees them. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 
@@ -33,7 +39,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
       </plugin>
     </plugins>
   </build>

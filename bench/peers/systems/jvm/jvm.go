@@ -19,7 +19,7 @@ func Prepare(ctx context.Context, dir string, sources fs.FS) (classpath string, 
 		return "", err
 	}
 	mvn := exec.CommandContext(ctx, "mvn", "-B", "-q", "-Dmdep.outputFile=classpath",
-		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+		"org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath")
 	if _, err := Run(mvn, dir); err != nil {
 		return "", err
 	}
