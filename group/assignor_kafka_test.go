@@ -110,7 +110,7 @@ func javaCases(t *testing.T) (cases []javaCase) {
 		}
 		if f[0] == "topics" {
 			cases = append(cases, javaCase{
-				line: n, topology: topology{partitions: map[string]int32{}}, want: map[string]map[string][]kafka.TopicPartition{},
+				line: n, partitions: map[string]int32{}, want: map[string]map[string][]kafka.TopicPartition{},
 			})
 		}
 		c := &cases[len(cases)-1]

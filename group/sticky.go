@@ -236,8 +236,8 @@ func (b *balancer) level() {
 	for moved := true; moved; {
 		moved = false
 		for from := range b.assigned {
-			for i := len(b.assigned[from]) - 1; i >= 0; i-- {
-				p := b.assigned[from][i]
+			for i, p := range slices.Backward(b.assigned[from]) {
+
 				to := b.leastLoaded(p.topic)
 				if len(b.assigned[to])+1 < len(b.assigned[from]) {
 					b.assigned[from] = slices.Delete(b.assigned[from], i, i+1)

@@ -306,8 +306,7 @@ func (p *pass) rewrite() error {
 		if errors.Is(err, errMoved) && !p.l.closing.Load() {
 			continue // some were deleted meanwhile: retry without them
 		}
-		var d *segmentError
-		if errors.As(err, &d) {
+		if _, ok := errors.AsType[*segmentError](err); ok {
 			_ = p.noteDamage(err) // it is marked now: retry without it
 			continue
 		}

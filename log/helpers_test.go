@@ -114,7 +114,7 @@ func (e *env) options() Options {
 		FS: e.fs, Dir: path.Join(e.dir, "topics", "t-0"), Quarantine: path.Join(e.dir, "quarantine"),
 		TopicPartition: testTP, TopicID: "AAAAAAAAAAAAAAAAAAAAAA", Checkpoints: e.cp,
 		Dirty: e.cp.dirty, RecoveryPoint: e.cp.recoveryPoint, Epoch: e.epoch,
-		Settings: Settings{SegmentBytes: 64 << 10}, LogStart: e.cp.logStart, Cleaned: e.cp.cleaned,
+		SegmentBytes: 64 << 10, LogStart: e.cp.logStart, Cleaned: e.cp.cleaned,
 		TxnIndexes: maps.Clone(e.cp.txns),
 		Events: Events{
 			TailCut: func(_ kafka.TopicPartition, c Cut) {

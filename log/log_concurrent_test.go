@@ -24,20 +24,16 @@ func TestReadersFollowTheEnd(t *testing.T) {
 		n := kit.Size(1500, 6000)
 		var wg sync.WaitGroup
 		for range 4 {
-			wg.Add(1)
-			go func() {
-				defer wg.Done()
+			wg.Go(func() {
 				if err := follow(l, n); err != nil {
 					t.Error(err)
 				}
-			}()
+			})
 		}
 		// Others look records up at random, or wait for the disk.
 		var stop atomic.Bool
 		for k := range 2 {
-			wg.Add(1)
-			go func() {
-				defer wg.Done()
+			wg.Go(func() {
 				for i := k; !stop.Load(); i += 7 {
 					end := l.EndOffset()
 					if end == 0 {
@@ -56,7 +52,7 @@ func TestReadersFollowTheEnd(t *testing.T) {
 						}
 					}
 				}
-			}()
+			})
 		}
 		for i := range n {
 			mustAppend(t, l, plain(val(i, i%200)))
@@ -130,15 +126,13 @@ func TestGroupCommit(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 20 {
 			a := mustAppend(t, l, plain(val(i, 10)))
-			wg.Add(1)
-			go func() {
-				defer wg.Done()
+			wg.Go(func() {
 				ctx, cancel := context.WithCancel(t.Context()) // so that no caller syncs on its own goroutine
 				defer cancel()
 				if err := l.WaitDurable(ctx, a.Last+1); err != nil {
 					t.Error(err)
 				}
-			}()
+			})
 			if i == 0 {
 				synctest.Wait() // the first round has begun: it covers the first record only
 			}

@@ -62,8 +62,7 @@ func TestCleanedWithoutItsSources(t *testing.T) {
 		kit.Check(t, e.fs.Rename(path.Join(dir, logs[0]), path.Join(dir, logs[0]+".cleaned")))
 		l := e.open()
 		_, err := readAll(l, 0)
-		var lost *kafka.CorruptError
-		if !errors.As(err, &lost) {
+		if _, ok := errors.AsType[*kafka.CorruptError](err); !ok {
 			t.Fatalf("reading what is missing: %v", err)
 		}
 		e.close(l)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -258,8 +259,8 @@ func (l *Log) isBase(offset int64) bool { return l.segments.Load().at(offset) !=
 func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	from = -1
 	kept := 0
-	for i := len(offsets) - 1; i >= 0; i-- {
-		at := offsets[i]
+	for _, at := range slices.Backward(offsets) {
+
 		name := fileName(l.o.Dir, at, suffixSnapshot)
 		if at <= end && from < 0 {
 			b, err := readFile(l.o.FS, name)

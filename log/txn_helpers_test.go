@@ -25,7 +25,7 @@ func kv(key, value string) record { return record{[]byte(key), []byte(value), 10
 
 // ending is the end of a transaction, after which the producer has the next epoch.
 func ending(id int64, epoch int16, commit bool) TxnEnd {
-	return TxnEnd{ProducerID: id, Epoch: epoch, MarkerEpoch: epoch + 1, Marker: batch.Marker{Commit: commit}}
+	return TxnEnd{ProducerID: id, Epoch: epoch, MarkerEpoch: epoch + 1, Commit: commit}
 }
 
 func mustMark(t testing.TB, l *Log, e TxnEnd) Appended {

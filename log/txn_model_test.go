@@ -429,7 +429,7 @@ func (h *txnRun) append(c *txnClient, txn bool) error {
 func (h *txnRun) mark(c *txnClient) error {
 	e := TxnEnd{
 		ProducerID: c.id, Epoch: c.epoch, MarkerEpoch: c.epoch,
-		Marker: batch.Marker{Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10)},
+		Commit: h.r.IntN(2) == 0, CoordinatorEpoch: int32(len(h.m.all) / 10),
 	}
 	if c.bumps {
 		e.MarkerEpoch++

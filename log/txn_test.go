@@ -59,7 +59,7 @@ func TestBatchBesideAnOpenTransaction(t *testing.T) {
 			refused(t, l, kafka.ErrInvalidTxnState, func() (Appended, error) { return l.Append(beside(seq)) })
 		}
 		mustAppend(t, l, makeBatch([]record{kv("k", "other")}, batch.Stamp{ProducerID: 2}))
-		mustMark(t, l, TxnEnd{ProducerID: 1, Marker: batch.Marker{Commit: true}})
+		mustMark(t, l, TxnEnd{ProducerID: 1, Commit: true})
 		mustAppend(t, l, beside(1))
 		wantValues(t, l, "in", "other", "beside")
 	})
@@ -124,7 +124,7 @@ func TestMarkOfAnOldEpoch(t *testing.T) {
 		e := ending(1, 6, false)
 		e.CoordinatorEpoch = 3
 		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.AppendMarker(e) })
-		e = TxnEnd{ProducerID: 1, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 4}}
+		e = TxnEnd{ProducerID: 1, Epoch: 4, MarkerEpoch: 4, CoordinatorEpoch: 4}
 		refused(t, l, kafka.ErrFenced, func() (Appended, error) { return l.AppendMarker(e) })
 		e = ending(1, 6, true)
 		e.CoordinatorEpoch = 4
@@ -180,7 +180,7 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 	for _, bump := range []int16{0, 1} {
 		acrossRestarts(t, func(t *testing.T, l *Log) {
 			mustAppend(t, l, plain(kv("k", "x")))
-			e := TxnEnd{ProducerID: 9, Epoch: 2, MarkerEpoch: 2 + bump, Marker: batch.Marker{CoordinatorEpoch: 6}}
+			e := TxnEnd{ProducerID: 9, Epoch: 2, MarkerEpoch: 2 + bump, CoordinatorEpoch: 6}
 			if a := mustMark(t, l, e); a.Duplicate || a.Base != 1 || a.Last != 1 {
 				t.Fatalf("%+v", a)
 			}
@@ -200,7 +200,7 @@ func TestMarkOfAnUnknownProducer(t *testing.T) {
 			}
 			mustAppend(t, l, txnBatch(9, 2+bump, 0, kv("k", "y")))
 			mustMark(t, l, TxnEnd{
-				ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Marker: batch.Marker{Commit: true, CoordinatorEpoch: 6},
+				ProducerID: 9, Epoch: 2 + bump, MarkerEpoch: 3 + bump, Commit: true, CoordinatorEpoch: 6,
 			})
 			wantValues(t, l, "x", "y")
 		})
@@ -214,7 +214,7 @@ func TestProducersAfterReopen(t *testing.T) {
 		mustAppend(t, l, txnBatch(1, 0, 0, kv("k", "a")))
 		mustMark(t, l, ending(1, 0, true))
 		mustAppend(t, l, txnBatch(2, 4, 0, kv("k", "b"), kv("k", "c")))
-		mustMark(t, l, TxnEnd{ProducerID: 2, Epoch: 4, MarkerEpoch: 4, Marker: batch.Marker{CoordinatorEpoch: 2}})
+		mustMark(t, l, TxnEnd{ProducerID: 2, Epoch: 4, MarkerEpoch: 4, CoordinatorEpoch: 2})
 		mustAppend(t, l, txnBatch(3, 0, 0, kv("k", "d")))
 		before = fmt.Sprint(l.Producers(), l.OpenTxns())
 	}, func(t *testing.T, l *Log) {
@@ -286,7 +286,7 @@ func TestAbortedBesideTrim(t *testing.T) {
 		c := l.NewCursor(0)
 		defer c.Close()
 		var d AbortFilter
-		for read := 0; read < 3; read++ {
+		for read := range 3 {
 			limit := l.LastStableOffset()
 			b := kit.Must(c.Next(limit))(t)
 			if read == 2 {

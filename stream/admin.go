@@ -198,7 +198,7 @@ func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 			return nil, err
 		}
 		for n := range int32(t.PartitionCount()) {
-			health := PartitionHealth{TopicPartition: TopicPartition{Topic: t.Name(), Partition: n}, State: PartitionOK}
+			health := PartitionHealth{Topic: t.Name(), Partition: n, State: PartitionOK}
 			if p := t.UsedPartition(n); p != nil {
 				health.State, health.Err = p.Health()
 			}

@@ -159,7 +159,7 @@ func (a admin) CountDeadJobs(ctx context.Context, name string, limit int) ([]bac
 		return nil, err
 	}
 	jobs := map[string]int{}
-	query := query.Query{Filter: query.Filter{States: rules.DeadStates}, Order: query.ByState, NoRecords: true, Sample: limit}
+	query := query.Query{States: rules.DeadStates, Order: query.ByState, NoRecords: true, Sample: limit}
 	for job, err := range q.Reader.Scan(ctx, query) {
 		if err != nil {
 			return nil, err

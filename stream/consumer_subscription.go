@@ -171,8 +171,7 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	}
 	defer c.endPoll()
 	if err := c.pollCoordinator(context.Background()); err != nil {
-		var late *PollTimeoutError
-		if errors.As(err, &late) { // the next poll must report it
+		if late, ok := errors.AsType[*PollTimeoutError](err); ok { // the next poll must report it
 			c.mu.Lock()
 			c.mu.member.evicted = late
 			c.mu.Unlock()

@@ -34,7 +34,7 @@ type Ticket struct {
 func (t *Ticket) place() ledger.Place { return placeOf(t.Topic, t.Partition, t.Offset) }
 
 func placeOf(topic string, partition int32, offset int64) ledger.Place {
-	return ledger.Place{TopicPartition: TopicPartition{Topic: topic, Partition: partition}, Offset: offset}
+	return ledger.Place{Topic: topic, Partition: partition, Offset: offset}
 }
 
 // literalProducer is a Producer that knows whether it stores keys and values as it gets them. A wrapper may encrypt them.

@@ -122,7 +122,7 @@ func (l *lineRecords) next() inputRecord {
 	if l.empty > 0 && l.held.err != io.EOF {
 		line := l.number - l.empty
 		l.empty--
-		return inputRecord{Record: ops.Record{Partition: -1, Timestamp: -1, Value: []byte{}}, line: line}
+		return inputRecord{Partition: -1, Timestamp: -1, Value: []byte{}, line: line}
 	}
 	record := *l.held
 	l.held = nil

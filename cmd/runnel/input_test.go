@@ -23,11 +23,11 @@ import (
 
 var (
 	valueInput = inputFormat{}
-	keyInput   = inputFormat{lineFormat: lineFormat{key: true, separator: "\t"}}
-	rawInput   = inputFormat{lineFormat: lineFormat{raw: true}}
+	keyInput   = inputFormat{key: true, separator: "\t"}
+	rawInput   = inputFormat{raw: true}
 	jsonInput  = inputFormat{syntax: jsonSyntax}
-	commaInput = inputFormat{lineFormat: lineFormat{key: true, separator: ","}}
-	idInput    = inputFormat{id: true, lineFormat: lineFormat{key: true, separator: ","}}
+	commaInput = inputFormat{key: true, separator: ","}
+	idInput    = inputFormat{id: true, key: true, separator: ","}
 	csvInput   = inputFormat{syntax: csvSyntax}
 )
 
@@ -135,7 +135,7 @@ func notesOf(f inputFormat, text string) (notes string) {
 
 // Input that is stored, but was probably meant otherwise, gets one note. Other input gets none.
 func TestInputNotes(t *testing.T) {
-	colonInput := inputFormat{lineFormat: lineFormat{key: true, separator: ":"}}
+	colonInput := inputFormat{key: true, separator: ":"}
 	keyed := inputFormat{syntax: csvSyntax, csv: csvOptions{keyColumn: "a"}}
 	for _, c := range []struct {
 		format     inputFormat
@@ -313,7 +313,7 @@ func FuzzRoundTrip(f *testing.F) {
 		check(valueInput, string(valueInput.append(nil, &r)), r)
 		r.Key = k
 		if checkSeparator(separator) == nil {
-			format := inputFormat{lineFormat: lineFormat{key: true, separator: separator}}
+			format := inputFormat{key: true, separator: separator}
 			check(format, string(format.append(nil, &r)), r)
 		}
 		header := ops.Header{Key: []byte(key), Value: v}

@@ -111,7 +111,7 @@ var errLargeRow = fmt.Errorf("%w: a key may have %d bytes, and a value %d", stre
 
 // writeRows writes the rows that next returns, until its error is io.EOF.
 func writeRows(w io.Writer, table string, next func() (keyedRow, error)) error {
-	entry := look.Entry{Collection: look.Collection{Kind: form.KindTable, Name: table}, Due: form.Never}
+	entry := look.Entry{Kind: form.KindTable, Name: table, Due: form.Never}
 	var text []byte
 	for written := 0; ; {
 		row, err := next()

@@ -84,12 +84,10 @@ const MinSegmentBytes = 1 << 10
 // ParseConfig parses settings with Kafka's names. All errors are reported together and match kafka.ErrInvalidConfig.
 func ParseConfig(m map[string]string) (Config, error) {
 	c := Config{
-		Settings: log.Settings{
-			SegmentBytes:  log.DefaultSegmentBytes,
-			SegmentAge:    log.DefaultSegmentAge,
-			IndexBytes:    log.DefaultIndexBytes,
-			IndexInterval: index.Interval,
-		},
+		SegmentBytes:    log.DefaultSegmentBytes,
+		SegmentAge:      log.DefaultSegmentAge,
+		IndexBytes:      log.DefaultIndexBytes,
+		IndexInterval:   index.Interval,
 		MaxMessageBytes: DefaultMaxMessageBytes,
 		Delete:          true,
 		Retention:       -1,

@@ -7,19 +7,16 @@ import (
 
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/log"
 )
 
 // Topic defaults stay the same between versions. Except for retention they are Kafka's. The values are written out, so
 // that a changed constant is noticed.
 func TestConfigDefaults(t *testing.T) {
 	want := Config{
-		Settings: log.Settings{
-			SegmentBytes:  1_073_741_824,
-			SegmentAge:    7 * 24 * time.Hour,
-			IndexBytes:    10_485_760,
-			IndexInterval: 4096,
-		},
+		SegmentBytes:    1_073_741_824,
+		SegmentAge:      7 * 24 * time.Hour,
+		IndexBytes:      10_485_760,
+		IndexInterval:   4096,
 		MaxMessageBytes: 1_048_588,
 		Delete:          true,
 		Retention:       -1,

@@ -151,7 +151,7 @@ func TestOffsetsExpireInAStableAndInAnEmptyGroup(t *testing.T) {
 	withAgingBroker(t, func(a *agingBroker) {
 		for _, topic := range []string{"a", "b"} {
 			kit.Must(a.Groups().ConsumerHeartbeat(group.HeartbeatRequest{
-				Identity: group.Identity{Group: "g", MemberID: topic}, Topics: []string{topic},
+				Group: "g", MemberID: topic, Topics: []string{topic},
 				Local: &group.Local{
 					Assignors: []group.Assignor{group.Range()}, Notify: func(bool) {}, Busy: func() time.Duration { return 0 },
 				},

@@ -74,7 +74,7 @@ func (ga *GroupAdmin) describeGroups(names []string, keepDead bool) ([]Described
 	for _, n := range names {
 		d, err := ga.b.groups.Describe(n)
 		if keepDead && (n == "" || (err == nil && d.State == group.Dead && len(offsets[n]) == 0)) {
-			out = append(out, DescribedGroup{Description: group.Description{Group: n, State: group.Dead}})
+			out = append(out, DescribedGroup{Group: n, State: group.Dead})
 			continue
 		}
 		if err != nil {

@@ -138,8 +138,7 @@ func (p *Partition) retryOpen() error {
 	if p.handle.Load() == nil && !p.t.Deleted() {
 		_, err = p.ensureOpen()
 	}
-	var lost *kafka.CorruptError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*kafka.CorruptError](err); ok {
 		return nil // retrying does not fix damage
 	}
 	return err
@@ -174,8 +173,7 @@ func (p *Partition) reopen() error {
 		}
 	}
 	f, err := p.open(old)
-	var lost *kafka.CorruptError
-	if errors.As(err, &lost) {
+	if _, ok := errors.AsType[*kafka.CorruptError](err); ok {
 		p.mu.err = err
 		p.markDamaged(err)
 	} else if err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/runnelmq/runnel/txn"
 
 	"github.com/runnelmq/runnel/internal/kafka"
-	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
@@ -75,7 +74,7 @@ func (l txnLogs) AppendMarker(id meta.PartitionID, e txn.Marker) (wait func(ctx 
 func (f *LogHandle) appendMarker(e txn.Marker) (log.Appended, error) {
 	a, err := f.l.AppendMarker(log.TxnEnd{
 		ProducerID: e.ProducerID, Epoch: e.Epoch, MarkerEpoch: e.MarkerEpoch,
-		Marker: batch.Marker{Commit: e.Commit, CoordinatorEpoch: e.CoordinatorEpoch},
+		Commit: e.Commit, CoordinatorEpoch: e.CoordinatorEpoch,
 	})
 	if err != nil {
 		return a, f.explainClosed(err)

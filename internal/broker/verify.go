@@ -91,8 +91,7 @@ func (v *Verifier) Verify(ctx context.Context, report func(*kafka.CorruptError))
 
 func (p *Partition) verify(ctx context.Context, report func(*kafka.CorruptError)) error {
 	f, err := p.Log()
-	var lost *kafka.CorruptError
-	if errors.As(err, &lost) {
+	if lost, ok := errors.AsType[*kafka.CorruptError](err); ok {
 		if isMetaDamage(lost) { // say which records could not be verified
 			named := *lost
 			named.TopicPartition, named.From = p.tp, 0

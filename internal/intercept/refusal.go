@@ -227,8 +227,8 @@ func canHoldError(t reflect.Type) bool {
 func listFor(name string, asked reflect.Value) reflect.Value {
 	if asked.Kind() == reflect.Struct {
 		lists := []reflect.Value{asked.FieldByName(name)}
-		for i := range asked.NumField() {
-			lists = append(lists, asked.Field(i))
+		for _, field := range asked.Fields() {
+			lists = append(lists, field)
 		}
 		for _, list := range lists {
 			if list.Kind() == reflect.Slice && list.Len() > 0 {
@@ -246,8 +246,8 @@ var identities = []string{"Topic", "TopicID", "Partition", "Group", "GroupID", "
 // the first field of its type.
 func copyIdentity(answer, asked reflect.Value) {
 	if asked.Kind() != reflect.Struct {
-		for i := range answer.NumField() {
-			if assign(answer.Field(i), asked) {
+		for _, field := range answer.Fields() {
+			if assign(field, asked) {
 				return
 			}
 		}

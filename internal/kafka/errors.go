@@ -142,8 +142,7 @@ func Storage(err error) error {
 	if err == nil {
 		return nil
 	}
-	var kind *Error
-	if errors.As(err, &kind) {
+	if _, ok := errors.AsType[*Error](err); ok {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrStorage, err)
@@ -151,8 +150,7 @@ func Storage(err error) error {
 
 // Certain removes the mark of OutcomeUnknown from err, for callers to which the uncertain write no longer matters.
 func Certain(err error) error {
-	var u *outcomeUnknown
-	if errors.As(err, &u) {
+	if u, ok := errors.AsType[*outcomeUnknown](err); ok {
 		return u.err
 	}
 	return err

@@ -39,12 +39,12 @@ func TestRunsOfAnEarlierReleaseMoveIntoTheTable(t *testing.T) {
 		b := f.store.NewBatch()
 		b.SetQueueFloor(p, "q", meta.QueueFloor{Offset: 1})
 		for _, run := range []meta.QueueRun{ // they leave a gap at 1, and overlap at 5
-			{From: 2, To: 4, RecordStatus: meta.RecordStatus{State: meta.Finished}},
-			{From: 4, To: 6, RecordStatus: meta.RecordStatus{State: meta.InWork, Attempts: 1}},
-			{From: 5, To: 7, RecordStatus: meta.RecordStatus{State: meta.Dead, Attempts: 5, Reason: "bad"}},
-			{From: 7, To: 8, RecordStatus: meta.RecordStatus{Attempts: 2, Time: time.Now().UnixMilli(), Delay: 20_000}},
+			{From: 2, To: 4, State: meta.Finished},
+			{From: 4, To: 6, State: meta.InWork, Attempts: 1},
+			{From: 5, To: 7, State: meta.Dead, Attempts: 5, Reason: "bad"},
+			{From: 7, To: 8, Attempts: 2, Time: time.Now().UnixMilli(), Delay: 20_000},
 			{From: 8, To: 9},
-			{From: 9, To: 11, RecordStatus: meta.RecordStatus{State: meta.Finished}},
+			{From: 9, To: 11, State: meta.Finished},
 		} {
 			b.SetQueueRun(p, "q", run)
 		}

@@ -283,7 +283,7 @@ func (f *fixture) describe() Stats { return kit.Must(f.queue.Stats(stats.FromLog
 // dead returns the dead records, each as "offset: reason".
 func (f *fixture) dead() (all []string) {
 	f.Helper()
-	for d, err := range f.queue.Reader.Scan(f.Context(), query.Query{Filter: query.Filter{States: rules.DeadStates}}) {
+	for d, err := range f.queue.Reader.Scan(f.Context(), query.Query{States: rules.DeadStates}) {
 		kit.Check(f, err)
 		all = append(all, fmt.Sprintf("%d: %s", d.Record.Offset, d.Status.Reason))
 	}

@@ -16,7 +16,7 @@ import (
 
 // recordsOf returns a record in the topic "out" for each word of a text. A word such as "k:a" has a key.
 func recordsOf(text string) (records []stream.Record) {
-	for _, value := range strings.Fields(text) {
+	for value := range strings.FieldsSeq(text) {
 		record := stream.Record{Topic: "out", Value: []byte(value)}
 		if key, rest, hasKey := strings.Cut(value, ":"); hasKey {
 			record.Key, record.Value = []byte(key), []byte(rest)
@@ -32,7 +32,7 @@ func produce(values string, outcome verdict.Outcome) *verdict.Event {
 }
 
 func commit(offset int64) *verdict.Event {
-	offsets := []intercept.Position{{TopicPartition: stream.TopicPartition{Topic: "in"}, Offset: offset}}
+	offsets := []intercept.Position{{Topic: "in", Offset: offset}}
 	return &verdict.Event{Step: plan.Commit, Request: intercept.Request{Offsets: offsets}, Outcome: verdict.Succeeded}
 }
 

@@ -22,9 +22,7 @@ type baseline struct {
 
 func newBaseline(first, second *result) *baseline {
 	b := &baseline{
-		Clean: verdict.Clean{
-			Output: first.Output, Steps: plan.Common(first.steps, second.steps), Events: first.Events, Input: first.inputEnds,
-		},
+		Output: first.Output, Steps: plan.Common(first.steps, second.steps), Events: first.Events, Input: first.inputEnds,
 		delays:    delays{max(first.commitDelay, second.commitDelay), max(first.writeDelay, second.writeDelay)},
 		committed: map[stream.TopicPartition]int64{},
 	}

@@ -114,7 +114,7 @@ func (c *campaign) execute(ctx context.Context, b *baseline, fault *plan.Fault) 
 func (c *campaign) executeOnce(ctx context.Context, b *baseline, fault *plan.Fault) (_ *result, err error) {
 	r := &run{
 		config: &c.config, clock: &c.clock, ports: &c.ports, baseline: b, fault: fault, preparing: make(chans.Mutex, 1),
-		observations: observations{delivered: map[stream.TopicPartition]int64{}, group: c.config.Group}, counter: plan.NewCounter(),
+		delivered: map[stream.TopicPartition]int64{}, group: c.config.Group, counter: plan.NewCounter(),
 	}
 	r.traffic = newTraffic()
 	r.lowestWanted = map[stream.TopicPartition]int64{}
@@ -231,7 +231,7 @@ func (r *run) conclude(end verdict.Ending, isLeaking bool) (*result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	res := &result{
-		Run:          verdict.Run{Events: r.events, Output: s.output, HasCommitted: s.hasCommitted, Ending: end, CheckErr: checkErr},
+		Events: r.events, Output: s.output, HasCommitted: s.hasCommitted, Ending: end, CheckErr: checkErr,
 		observations: r.observations, steps: r.counter.Steps, committed: s.committed,
 		hasFired: r.phase != beforeFault && r.misfire == nil, misfire: r.misfire, lastExit: r.lastExit,
 		inputEnds: r.engine.inputEnds, evidence: r.engine.broker.Injection.Witness.Evidence(), isLeaking: isLeaking,

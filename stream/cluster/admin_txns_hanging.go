@@ -126,7 +126,7 @@ func (a admin) abortAsSuccessor(ctx context.Context, owner stream.TxnInfo, tp st
 	s := p.(*producer).session
 	s.busy.Lock()
 	defer s.busy.Unlock()
-	return s.writeMarkers(ctx, []suspect{{txnTarget: txnTarget{tp: tp}}}, false)
+	return s.writeMarkers(ctx, []suspect{{tp: tp}}, false)
 }
 
 // writeAbortMarker writes an abort marker directly, as "kafka-transactions.sh abort" does. The caller must have made sure that no

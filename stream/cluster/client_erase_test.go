@@ -47,7 +47,7 @@ func TestEraseNamesKeysWithoutAValue(t *testing.T) {
 		kit.Must(newProducer(t, c, stream.ProducerConfig{}).ProduceAll(ctx, records, nil))(t)
 		keys := [][]byte{eve, ann, bob, eve}
 		want := stream.EraseReport{
-			EraseInfo: stream.EraseInfo{Found: 1, Left: 1, Tombstones: 1}, Unknown: [][]byte{eve}, Deleted: [][]byte{bob},
+			Found: 1, Left: 1, Tombstones: 1, Unknown: [][]byte{eve}, Deleted: [][]byte{bob},
 		}
 
 		kit.Eq(t, "dry run", kit.Must(stream.Erase(ctx, c, "t", keys, stream.EraseOptions{DryRun: true}))(t), want)

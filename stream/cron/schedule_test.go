@@ -138,7 +138,7 @@ func (m modelSchedule) ticks(from, to time.Time) (ticks []int64) {
 func TestNextAsAModel(t *testing.T) {
 	random := kit.Rand(t)
 	var zones []*time.Location
-	for _, name := range strings.Fields(`Europe/Berlin Europe/Dublin America/New_York America/Havana America/Sao_Paulo
+	for name := range strings.FieldsSeq(`Europe/Berlin Europe/Dublin America/New_York America/Havana America/Sao_Paulo
 		America/St_Johns Australia/Lord_Howe Pacific/Apia Pacific/Chatham Africa/Casablanca Antarctica/Troll UTC`) {
 		zones = append(zones, kit.Must(time.LoadLocation(name))(t))
 	}

@@ -80,7 +80,7 @@ var markText = regexp.MustCompile(`(?s)^([^(]*) \((.*)\) to (.*)-(\d+)$`)
 
 // statusOfMark describes a job by the key and the value of its last record in startsTopic.
 func statusOfMark(name, text string, zones zoneCache, now time.Time) Status {
-	status := Status{Job: Job{Name: name}}
+	status := Status{Name: name}
 	parts := markText.FindStringSubmatch(text)
 	if parts == nil {
 		status.Err = errUnreadable

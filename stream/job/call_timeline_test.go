@@ -38,7 +38,7 @@ func (r *rig) timeline(id string) (lines []string) {
 
 func (r *rig) repair(id string, repair operator.Repair) error {
 	j := r.get(id)
-	repair.At = ledger.Place{TopicPartition: stream.TopicPartition{Topic: j.Topic, Partition: j.Partition}, Offset: j.Offset}
+	repair.At = ledger.Place{Topic: j.Topic, Partition: j.Partition, Offset: j.Offset}
 	return errOf(r.backend().RepairJob(r.Context(), "jobs", repair))
 }
 

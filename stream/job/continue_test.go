@@ -137,7 +137,7 @@ func TestRoundGetsUnreadMailEarlySignalsAndProgress(t *testing.T) {
 		r.enqueue("a")
 		r.run(func(ctx ctxType, j *textJob) error {
 			var got []string
-			for _, name := range strings.Fields(map[string]string{"a": "read late", "next": "read late early"}[j.Args]) {
+			for name := range strings.FieldsSeq(map[string]string{"a": "read late", "next": "read late early"}[j.Args]) {
 				signal, err := job.Await[string](ctx, name, time.Second)
 				if err != nil && !errors.Is(err, job.ErrNoSignal) {
 					return err
@@ -439,7 +439,7 @@ func TestRoundBeginsWithoutTheCountsOfTheLast(t *testing.T) {
 		r.wantEvents("cut cut fails in doubt: false")
 		progress, _, _ := job.ProgressOf[int](r.Context(), r.q, "a")
 		j := r.get("a")
-		at := ledger.Place{TopicPartition: stream.TopicPartition{Topic: j.Topic, Partition: j.Partition}, Offset: j.Offset}
+		at := ledger.Place{Topic: j.Topic, Partition: j.Partition, Offset: j.Offset}
 		children, _, err := r.backend().CountChildren(r.Context(), "jobs", at)
 		kit.Eq(r, "progress and children", fmt.Sprint(progress, children, err), "1 0 <nil>")
 	})

@@ -20,7 +20,7 @@ type probe struct {
 func (q *Queue) newProbe(kind string, d *stream.Delivery) probe {
 	job := client.ProbedJob{
 		Queue: q.config.Group, Kind: kind, ID: d.ID, Token: d.Token(),
-		TopicPartition: stream.TopicPartition{Topic: d.Topic, Partition: d.Partition}, Offset: d.Offset,
+		Topic: d.Topic, Partition: d.Partition, Offset: d.Offset,
 	}
 	return probe{q.probe.Watch(job), stream.Job{Record: d.Record, ID: d.ID, Attempts: d.Attempt, State: stream.JobInWork, HasNotes: true}}
 }

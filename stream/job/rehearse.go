@@ -101,7 +101,7 @@ func (q *Queue) hasContinued(ctx context.Context, job *stream.Job) bool {
 }
 
 func placeOf(job *stream.Job) ledger.Place {
-	return ledger.Place{TopicPartition: stream.TopicPartition{Topic: job.Topic, Partition: job.Partition}, Offset: job.Offset}
+	return ledger.Place{Topic: job.Topic, Partition: job.Partition, Offset: job.Offset}
 }
 
 // rehearsal is the watcher of a handler that runs on a copy of its job.

@@ -134,5 +134,5 @@ func (q *Queue) jobAt(ctx context.Context, at ledger.Place) stream.Job {
 			}
 		}
 	}
-	return stream.Job{Record: stream.Record{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}}
+	return stream.Job{Topic: at.Topic, Partition: at.Partition, Offset: at.Offset}
 }

@@ -21,7 +21,7 @@ func TestAllocationsOfAnAttempt(t *testing.T) {
 	kit.CountsExactAllocations(t)
 	q := &Queue{}
 	kind := &Kind[struct{ Count int }]{Name: "count"}
-	d := &stream.Delivery{Record: stream.Record{Value: []byte(`{"Count":1}`)}}
+	d := &stream.Delivery{Value: []byte(`{"Count":1}`)}
 	hidden.Of(d).Bind(d, "jobs", &forgetful{jobCopy{now: time.Now}})
 	allocationsWith := func(steps ...string) float64 {
 		handler := func(ctx context.Context, _ *Job[struct{ Count int }]) error {

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/stream"
 )
 
 // Releases 5 to 8 have stored tickets in this form.
@@ -18,9 +17,8 @@ func FuzzSavedTickets(f *testing.F) {
 	f.Add(`","Duplicate":true,"Kind":"$kind\`, `"OFFSEt":<1>`, int64(-1), uint32(1))
 	f.Fuzz(func(t *testing.T, id, kind string, unixMilli int64, checksum uint32) {
 		id, kind = string([]rune(id)), string([]rune(kind)) // JSON has no form for other bytes than UTF-8
-		ticket := Ticket{Ticket: stream.Ticket{
-			Topic: "jobs", Partition: 2, Offset: 7, ID: id, Kind: kind, UnixMilli: unixMilli, Checksum: checksum,
-		}}
+		ticket := Ticket{
+			Topic: "jobs", Partition: 2, Offset: 7, ID: id, Kind: kind, UnixMilli: unixMilli, Checksum: checksum}
 		plain := kit.Must(json.Marshal(ticket))(t)
 		kit.Eq(t, "the form that is written", string(kit.Must(encode(&ticket))(t)), string(plain))
 

@@ -50,7 +50,7 @@ func TestTicketsOfADeletedTopic(t *testing.T) {
 		for _, ticket := range tickets {
 			r.wantUnknown(ticket)
 		}
-		r.wantUnknown(job.Ticket{Ticket: stream.Ticket{Topic: "jobs", Offset: 2, ID: "eve"}}) // a stored form without the kind, the time and the checksum
+		r.wantUnknown(job.Ticket{Topic: "jobs", Offset: 2, ID: "eve"}) // a stored form without the kind, the time and the checksum
 	})
 }
 

@@ -104,7 +104,7 @@ func TestStepWaitsForItsCodecOnlyUntilTheAttemptEnds(t *testing.T) {
 func TestTypedHandlerPassesOnTheDelayOfItsCodec(t *testing.T) {
 	handler := stream.TypedHandler(stream.StringCodec(), stream.JSONCodec[outage](), nil)
 	value := kit.Must(json.Marshal(outage{DecodesAt: time.Now().Add(day)}))(t)
-	err := handler(t.Context(), &stream.Delivery{Record: stream.Record{Value: value}})
+	err := handler(t.Context(), &stream.Delivery{Value: value})
 	delay, _ := stream.DelayOf(err)
 	kit.Eq(t, "delay", delay, time.Second)
 	kit.Eq(t, "it is rejected", stream.IsRejection(err), false)

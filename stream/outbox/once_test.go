@@ -15,12 +15,12 @@ func FuzzOnceKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, queue, step, scope string, timestamp int64, hasRow bool) {
 		parseOnceKey(queue + step + scope) // it must not panic
 
-		record := identity.Record{Timestamp: timestamp}
-		record.Topic = "jobs"
-		record.Partition = 3
+		record := identity.Record{Timestamp: timestamp,
+			Topic:     "jobs",
+			Partition: 3}
 		if hasRow {
-			record = identity.Record{Row: identity.Digest(step)}
-			record.Topic = "jobs"
+			record = identity.Record{Row: identity.Digest(step),
+				Topic: "jobs"}
 		}
 		stored := record
 		stored.Offset = 12

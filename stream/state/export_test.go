@@ -238,7 +238,7 @@ func FuzzExportedEntry(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, key string, value []byte, at int64) {
 		at %= form.Farthest
-		want := look.Entry{Collection: look.Collection{Kind: form.KindWindow, Name: "w" + key}, Key: key, Start: at, Due: at + 1, Value: value}
+		want := look.Entry{Kind: form.KindWindow, Name: "w" + key, Key: key, Start: at, Due: at + 1, Value: value}
 		if len(want.Name) > form.MaxName || len(value) > form.MaxValue || want.HasJoinKeys() {
 			t.Skip()
 		}

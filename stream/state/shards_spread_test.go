@@ -25,7 +25,7 @@ type fleet struct {
 }
 
 func (f *fleet) join() {
-	f.members = append(f.members, spread.Member{Report: spread.Report{Instance: spread.Instance{ID: fmt.Sprint(f.random.Uint64())}}})
+	f.members = append(f.members, spread.Member{ID: fmt.Sprint(f.random.Uint64())})
 }
 
 func (f *fleet) member(id string) *spread.Member {

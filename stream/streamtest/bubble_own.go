@@ -53,7 +53,7 @@ func (ws *bubbleWatches) add(t testing.TB) {
 	if ws.byBubble == nil {
 		ws.byBubble = map[string]*ownWatch{}
 	}
-	ws.byBubble[bubble] = &ownWatch{stallWatch: stallWatch{limit: stallLimit}, test: t.Name()}
+	ws.byBubble[bubble] = &ownWatch{limit: stallLimit, test: t.Name()}
 
 	// A goroutine that is left can keep the bubble from ending. Otherwise no sample should disturb later tests.
 	t.Cleanup(func() {

@@ -103,8 +103,8 @@ func (h mutedHandler) WithGroup(name string) slog.Handler {
 // muteEvents makes all events do nothing while muted is set.
 func muteEvents(ev *stream.Events, muted *atomic.Bool) {
 	all := reflect.ValueOf(ev).Elem()
-	for i := range all.NumField() {
-		field := all.Field(i)
+	for _, field := range all.Fields() {
+		field := field
 		if field.IsZero() {
 			continue
 		}

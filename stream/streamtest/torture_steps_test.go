@@ -231,7 +231,7 @@ func TestTortureStepFaultsFindMistakes(t *testing.T) {
 
 			// The line that it prints repeats the fault in one run.
 			_, line, _ := strings.Cut(report, "\nreplay: RUNNEL")
-			for _, assignment := range strings.Fields("RUNNEL" + line) {
+			for assignment := range strings.FieldsSeq("RUNNEL" + line) {
 				if name, value, ok := strings.Cut(assignment, "="); ok {
 					t.Setenv(name, value)
 				}

@@ -47,8 +47,8 @@ func decodeRequest(req kmsg.Request, version int16, body []byte) error {
 func countEntries(v reflect.Value) (n int) {
 	switch {
 	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			n += countEntries(v.Field(i))
+		for _, field := range v.Fields() {
+			n += countEntries(field)
 		}
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
 		for i := range v.Len() {

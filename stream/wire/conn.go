@@ -16,7 +16,6 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/runnelmq/runnel/group"
@@ -293,7 +292,7 @@ func (c *conn) freeFrame() {
 
 // dispatch handles one request. An error closes the connection.
 func (c *conn) dispatch(frame []byte) error {
-	d := decoder{Reader: kbin.Reader{Src: frame}}
+	d := decoder{Src: frame}
 	h := header{key: d.Int16(), version: d.Int16(), id: d.Int32()}
 	c.clientID = d.text(c.clientID)
 	if !d.Ok() {

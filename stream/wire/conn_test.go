@@ -67,7 +67,7 @@ func TestPanicClosesOneConnection(t *testing.T) {
 // Idle and slow connections end on time. The memory that they hold delays large requests until then, and no others.
 func TestSlowConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 200_000, RequestMemory: 200_000}})
+		r := newRig(t, rigConfig{MaxRequestBytes: 200_000, RequestMemory: 200_000})
 		r.put(sizedBatch(1), 1)
 		produce, fetch := r.produceRequest(sizedBatch(150_000), 0), r.fetchRequest(0, 0)
 		for _, req := range []kmsg.Request{produce, fetch} {

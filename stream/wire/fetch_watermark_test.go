@@ -17,7 +17,7 @@ import (
 func TestKafkaClientsSeeABatchWithItsSync(t *testing.T) {
 	for _, ackBeforeSync := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, rigConfig{Options: Options{AckBeforeSync: ackBeforeSync}})
+			r := newRig(t, rigConfig{AckBeforeSync: ackBeforeSync})
 			syncEnds := time.Now().Add(time.Second)
 			internals.Broker(r.eng).Injection.SetSyncFault(func(context.Context, stream.TopicPartition) error {
 				time.Sleep(time.Until(syncEnds))

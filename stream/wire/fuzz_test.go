@@ -23,8 +23,8 @@ import (
 func fillSample(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
-		for i := range v.NumField() {
-			fillSample(v.Field(i))
+		for _, field := range v.Fields() {
+			fillSample(field)
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))

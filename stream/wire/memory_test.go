@@ -14,7 +14,7 @@ func TestStalledClientsLeaveMemory(t *testing.T) {
 	const memory = 8 << 20
 	for _, fetching := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: memory, RequestMemory: memory}})
+			r := newRig(t, rigConfig{MaxRequestBytes: memory, RequestMemory: memory})
 			b := sizedBatch(100_000)
 			for range 10 {
 				r.put(b, 0, 1, 2)

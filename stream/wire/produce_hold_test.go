@@ -172,7 +172,7 @@ func TestHoldEnds(t *testing.T) {
 func TestMemoryOfHeldRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 100 << 10
-		r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 1 << 20, RequestMemory: 2 << 20}})
+		r := newRig(t, rigConfig{MaxRequestBytes: 1 << 20, RequestMemory: 2 << 20})
 		kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{broker.MaxBacklogBytes: "1"}, nil))
 		r.put(sizedBatch(10), 0)
 		for range 3 {

@@ -46,7 +46,7 @@ func patchedBatch(b batch.Batch, at int, p ...byte) batch.Batch {
 
 // An invalid batch gets Kafka's code and leaves the log alone. An unset max timestamp is corrected.
 func TestProduceValidatesBatches(t *testing.T) {
-	r := newRig(t, rigConfig{Options: Options{MaxRequestBytes: 100_000}})
+	r := newRig(t, rigConfig{MaxRequestBytes: 100_000})
 	kit.Check(t, r.s.b.Catalog.AlterTopic("t", map[string]string{"max.message.bytes": "20000"}, nil))
 	refused := func(what string, b []byte, want *kerr.Error) {
 		t.Helper()
@@ -128,7 +128,7 @@ func TestProduceWithoutAcks(t *testing.T) {
 func TestAcksAllIsSynced(t *testing.T) {
 	for early, kept := range map[bool]int64{false: 3, true: 0} {
 		sim := vfs.NewSim(1)
-		r := newRig(t, rigConfig{sim: sim, Options: Options{AckBeforeSync: early}})
+		r := newRig(t, rigConfig{sim: sim, AckBeforeSync: early})
 		for range 3 {
 			r.put(sizedBatch(1), 0, 1, 2)
 		}

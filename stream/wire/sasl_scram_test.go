@@ -48,7 +48,7 @@ func produceAs(t *testing.T, r *rig, mechanisms ...sasl.Mechanism) error {
 // With Password, each mechanism lets a user in. A wrong password and an unknown user get the same error after the same time.
 func TestPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{Password: passwordOf}})
+		r := newRig(t, rigConfig{Password: passwordOf})
 		for _, user := range []string{"ada", "a,b=ü"} {
 			for _, m := range mechanismsOf(user, "secret") {
 				kit.Check(t, produceAs(t, r, m))
@@ -71,11 +71,11 @@ func TestPassword(t *testing.T) {
 func TestAuthenticateDecidesAboutPlain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ada := mechanismsOf("ada", "secret")
-		r := newRig(t, rigConfig{Options: Options{Authenticate: onlyAda}})
+		r := newRig(t, rigConfig{Authenticate: onlyAda})
 		kit.ErrorOf(t, "SCRAM", produceAs(t, r, ada[1]), kerr.UnsupportedSaslMechanism)
 		kit.Check(t, produceAs(t, r, ada[2], ada[0]))
 
-		r = newRig(t, rigConfig{Options: Options{Authenticate: func(_, _ string) bool { return false }, Password: passwordOf}})
+		r = newRig(t, rigConfig{Authenticate: func(_, _ string) bool { return false }, Password: passwordOf})
 		kit.ErrorOf(t, "PLAIN", produceAs(t, r, ada[0]), kerr.SaslAuthenticationFailed)
 		kit.Check(t, produceAs(t, r, ada[2]))
 
@@ -86,7 +86,7 @@ func TestAuthenticateDecidesAboutPlain(t *testing.T) {
 // SCRAM also works with the tokens of SaslHandshake v0. Nothing is served half-way, and a proof is good for one connection.
 func TestSCRAMWithBareTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{Password: passwordOf}})
+		r := newRig(t, rigConfig{Password: passwordOf})
 		exchange := func(token []byte) []byte {
 			r.Write(kbin.AppendBytes(nil, token))
 			var size uint32

@@ -25,7 +25,7 @@ func onlyAda(user, password string) bool { return user == "ada" && password == "
 // Nothing is served before a valid token, in either form of the handshake.
 func TestAuthentication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{Authenticate: onlyAda}})
+		r := newRig(t, rigConfig{Authenticate: onlyAda})
 		kit.Eq(t, "silent client", r.awaitClose(), 30*time.Second)
 		for _, p := range [][]byte{frameOf(r.produceRequest(sizedBatch(1), 0), 1), {0, 1, 0, 0}} {
 			r = r.another()
@@ -66,10 +66,9 @@ func TestTLS(t *testing.T) {
 		der := kit.Must(x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key))(t)
 		roots := x509.NewCertPool()
 		roots.AddCert(kit.Must(x509.ParseCertificate(der))(t))
-		r := newRig(t, rigConfig{Options: Options{
+		r := newRig(t, rigConfig{
 			Authenticate: onlyAda,
-			TLS:          &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}},
-		}})
+			TLS:          &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}})
 		r.send(&kmsg.ApiVersionsRequest{})
 		r.awaitClose()
 

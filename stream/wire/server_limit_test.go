@@ -13,7 +13,7 @@ import (
 // Connections that send nothing, or do not authenticate, cannot keep clients out. Those in use are never displaced.
 func TestUnusedConnectionsGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{MaxConnections: 3, Authenticate: func(_, _ string) bool { return true }}})
+		r := newRig(t, rigConfig{MaxConnections: 3, Authenticate: func(_, _ string) bool { return true }})
 		login := func(r *rig) {
 			call[kmsg.Response](r.rawClient, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 			call[kmsg.Response](r.rawClient, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00a\x00b")})

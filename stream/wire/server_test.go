@@ -39,7 +39,7 @@ func TestServeRefuses(t *testing.T) {
 // Closing the engine ends connections at once, whatever they wait for (F1).
 func TestEngineCloseEndsConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{MaxConnections: 3}})
+		r := newRig(t, rigConfig{MaxConnections: 3})
 		r.put(sizedBatch(200_000), 0)
 		r.another().send(r.fetchRequest(0, 0)) // is never read
 		poll := r.fetchRequest(0, 1)

@@ -13,7 +13,7 @@ import (
 // A client that ignores the throttle time is still held to its rate.
 func TestThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, rigConfig{Options: Options{ProduceRate: 10_000, FetchRate: 5000}})
+		r := newRig(t, rigConfig{ProduceRate: 10_000, FetchRate: 5000})
 		start := time.Now()
 		for range 11 {
 			r.put(sizedBatch(9900), 0)

@@ -125,10 +125,10 @@ func (w *keyWorld) settle() {
 			line = line[1:]
 		}
 		// Calls that get their key's room together may reach a full queue in any order.
-		for i := len(line) - 1; i >= 0; i-- {
-			if len(line[i].result) > 0 {
+		for i, l := range slices.Backward(line) {
+			if len(l.result) > 0 {
 				w.require(w.config.MaxOpenJobs > 0, "a call has overtaken another of its key")
-				kit.Check(w, <-line[i].result)
+				kit.Check(w, <-l.result)
 				line = slices.Delete(line, i, i+1)
 			}
 		}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/lease"
-	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/livedir"
@@ -42,7 +41,7 @@ func makeOldLeaseDirs(t *testing.T, home string) {
 func openOldLeases(t *testing.T, home string) {
 	for _, name := range []string{"closed", "killed"} {
 		eng := openAt(t, filepath.Join(home, name), stream.Options{MinFree: -1})
-		id := lease.ID{Place: ledger.Place{TopicPartition: part(oldTasks, 0)}, Number: oldLeaseNumber}
+		id := lease.ID{TopicPartition: part(oldTasks, 0), Number: oldLeaseNumber}
 		_, status, err := internals.Broker(eng).Queues().Queue(oldLeases).FindLease(id)
 		settings, _ := internals.Broker(eng).Queues().Queue(oldLeases).Use()
 		kit.Check(t, errors.Join(err, eng.Close()))

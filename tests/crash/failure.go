@@ -46,8 +46,7 @@ func catchPanic(f func() error) (err error) {
 
 // failureAt wraps err in a Failure and prepends place, so that nested images read from the outside in.
 func failureAt(place string, seed uint64, err error) *Failure {
-	var f *Failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*Failure](err); ok {
 		return &Failure{Seed: seed, Where: place + "; then " + f.Where, Image: f.Image, Err: f.Err}
 	}
 	return &Failure{Seed: seed, Where: place, Err: err}

@@ -154,8 +154,8 @@ func journalDamages(t *testing.T, disk *vfs.Sim) (all []journalDamage) {
 	for _, name := range []string{path.Join(engineDir, journalPrefix+"0"), path.Join(engineDir, journalPrefix+"1")} {
 		data := kit.Must(readWhole(disk, name))(t)
 		all = append(all,
-			journalDamage{mutation: mutation{Op: opDelete, Name: name}, lost: data},
-			journalDamage{mutation: mutation{Op: opTruncate, Name: name}, lost: data, silent: true},
+			journalDamage{Op: opDelete, Name: name, lost: data},
+			journalDamage{Op: opTruncate, Name: name, lost: data, silent: true},
 		)
 		rounds := roundsOf(data)
 		for i, round := range rounds {
@@ -170,7 +170,7 @@ func journalDamages(t *testing.T, disk *vfs.Sim) (all []journalDamage) {
 	for at := range kit.Must(readWhole(disk, runnel))(t) {
 		all = append(all, journalDamage{mutation: flip(runnel, at)})
 	}
-	return append(all, journalDamage{mutation: mutation{Op: opDelete, Name: runnel}})
+	return append(all, journalDamage{Op: opDelete, Name: runnel})
 }
 
 // check opens the damaged disk, and repairs a copy of it.

@@ -37,9 +37,9 @@ func (s *shape) of(i int, fs vfs.FS, st *store, m marks) log.Options {
 		FS: fs, Dir: partitionDir(i), Quarantine: quarantine, Checkpoints: st,
 		TopicPartition: kafka.TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: "AAAAAAAAAAAAAAAAAAAAAA",
 		Dirty: m.Dirty, RecoveryPoint: m.RecoveryPoint, Epoch: m.Epoch, LogStart: m.LogStart, Cleaned: m.Cleaned,
-		TxnIndexes: m.Txns,
-		Settings:   log.Settings{SegmentBytes: s.SegmentBytes, IndexBytes: s.IndexBytes, IndexInterval: s.IndexInterval},
-		MinFree:    1, DefersNames: broker.FewLogs == 0,
+		TxnIndexes:   m.Txns,
+		SegmentBytes: s.SegmentBytes, IndexBytes: s.IndexBytes, IndexInterval: s.IndexInterval,
+		MinFree: 1, DefersNames: broker.FewLogs == 0,
 	}
 }
 

@@ -35,7 +35,7 @@ func (x *logTxns) append(l *log.Log, w *logModel, i int, rs []record) error {
 // mark ends the transaction of producer i.
 func (x *logTxns) mark(l *log.Log, w *logModel, i int, commit bool) error {
 	e := log.TxnEnd{
-		ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Marker: batch.Marker{Commit: commit},
+		ProducerID: txnProducers[i], Epoch: x.epochs[i], MarkerEpoch: x.epochs[i] + 1, Commit: commit,
 	}
 	x.epochs[i]++
 	x.sequences[i], x.open[i] = 0, false

@@ -26,7 +26,7 @@ const (
 // for a call that had returned before the cut.
 func (l Loop) PowerCut(fs FileSystem, dir, images string) (LoopStats, error) {
 	var stats LoopStats
-	s := &cutState{loopRun: loopRun{Loop: l, r: random(l.Seed, 6), stats: &stats, checkRate: 0.7, fullEvery: 10}}
+	s := &cutState{Loop: l, r: random(l.Seed, 6), stats: &stats, checkRate: 0.7, fullEvery: 10}
 	for first := 1; first <= l.Rounds; first += cutsPerDisk {
 		m, err := OpenMount(dir, fs)
 		if err == nil {
@@ -74,7 +74,7 @@ type cutPlan struct {
 }
 
 func (s *cutState) plan() cutPlan {
-	p := cutPlan{crashPoint: crashPoint{lines: between(s.r, 2, 250), hang: cutHang}, ranges: s.r.IntN(4), kind: CutAtOnce}
+	p := cutPlan{lines: between(s.r, 2, 250), hang: cutHang, ranges: s.r.IntN(4), kind: CutAtOnce}
 	switch {
 	case chance(s.r, 0.2): // possibly before the engine is open
 		p.after = time.Duration(between(s.r, 1, 100_000)) * time.Microsecond

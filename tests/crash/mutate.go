@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"path"
 	"strconv"
@@ -212,9 +213,7 @@ func readTree(d *vfs.Sim, dir string) (tree []treeFile, content map[string][]byt
 				return nil, nil, err
 			}
 			tree = append(tree, sub...)
-			for n, b := range c {
-				content[n] = b
-			}
+			maps.Copy(content, c)
 			continue
 		}
 		b, err := readWhole(d, name)

@@ -238,12 +238,7 @@ func (v *partView) hole(err error, at, end int64) (span, error) {
 }
 
 func (v *partView) harmed(b goldenBatch) bool {
-	for _, h := range v.harm {
-		if h == b {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(v.harm, b)
 }
 
 func (v *partView) mayBeForeign() bool { return v.t.Mutation.Op == opSwap || v.t.Mutation.Op == opCopy }

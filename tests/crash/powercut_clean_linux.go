@@ -111,11 +111,12 @@ func (c *cutChild) openClean(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("A2: end: %w", err)
 	}
-	line := "done clean bounds"
+	var line strings.Builder
+	line.WriteString("done clean bounds")
 	for _, tp := range cutCleanTPs() {
-		line += fmt.Sprintf(" %d %d", starts[tp].Offset, ends[tp].Offset)
+		line.WriteString(fmt.Sprintf(" %d %d", starts[tp].Offset, ends[tp].Offset))
 	}
-	c.line("%s", line)
+	c.line("%s", line.String())
 	return nil
 }
 

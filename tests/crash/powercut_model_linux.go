@@ -122,7 +122,7 @@ func (w *cutModel) onDoneLine(text string) error {
 		return w.onCleanLine(list)
 	case "topics":
 		parts := map[string]int{}
-		for _, f := range strings.Fields(list) {
+		for f := range strings.FieldsSeq(list) {
 			name, n, _ := strings.Cut(f, "=")
 			parts[name], _ = strconv.Atoi(n)
 		}

@@ -249,8 +249,8 @@ func (p *timePlan) drawEvents(r *rand.Rand, place timePlacement) (rows []timeRow
 		key, order := r.IntN(p.keys), len(rows)
 		add := func(input int, at time.Time) {
 			rows = append(rows, timeRow{
-				timeEvent: timeEvent{ID: len(rows), Input: input, Order: order, At: at},
-				key:       timeKey(key), partition: place(key, p.inputs[input].partitions), released: at.Add(drawUpTo(r, p.disorder)),
+				ID: len(rows), Input: input, Order: order, At: at,
+				key: timeKey(key), partition: place(key, p.inputs[input].partitions), released: at.Add(drawUpTo(r, p.disorder)),
 			})
 		}
 		at := p.begin.Add(p.units(r, 0, timeUnits) + drawUpTo(r, p.unit-time.Millisecond))

@@ -117,9 +117,9 @@ type lifeImage struct {
 }
 
 func (l *directoryLife) takeImage(keep float64, seed uint64, place string) lifeImage {
-	im := lifeImage{lifeModel: l.model()}
-	im.store = l.store.Clone()
-	im.image = newImage(l.disk, keep, random(seed, 0), 0, place)
+	im := lifeImage{lifeModel: l.model(),
+		store: l.store.Clone(),
+		image: newImage(l.disk, keep, random(seed, 0), 0, place)}
 	return im
 }
 

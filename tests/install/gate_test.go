@@ -29,7 +29,7 @@ func newGate(t *testing.T, steps string) project {
 	kit.Check(t, os.Chmod(filepath.Join(p.dir, ".ci/run"), 0o755))
 	p.write(".ci/steps/gate.sh", "")
 	p.write(".ci/steps/long.sh", madeUpSteps+steps)
-	for _, top := range strings.Fields("log index txn group internal stream cmd examples bench") {
+	for top := range strings.FieldsSeq("log index txn group internal stream cmd examples bench") {
 		p.write(top+"/x/x_test.go", "")
 	}
 	p.commit()

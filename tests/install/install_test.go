@@ -70,7 +70,7 @@ func followReadme(t *testing.T, versionSuffix string) {
 
 // isolate keeps go and git away from the network, the user's settings and the user's module cache.
 func isolate(t *testing.T) {
-	for _, name := range strings.Fields(run(t, t.TempDir(), "git", "rev-parse", "--local-env-vars")) {
+	for name := range strings.FieldsSeq(run(t, t.TempDir(), "git", "rev-parse", "--local-env-vars")) {
 		t.Setenv(name, "") // restores the variable after the test
 		kit.Check(t, os.Unsetenv(name))
 	}

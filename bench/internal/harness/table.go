@@ -24,7 +24,7 @@ func (t *Table) String() string {
 	}
 	all := append([][]string{t.Head}, t.rows...)
 	lines := make([]string, len(all))
-	rule := ""
+	var rule strings.Builder
 	for column := range t.Head {
 		if t.isEmpty(column) {
 			continue
@@ -36,9 +36,9 @@ func (t *Table) String() string {
 		for i, row := range all {
 			lines[i] += fmt.Sprintf("| %-*s ", width, row[column])
 		}
-		rule += "|" + strings.Repeat("-", width+2)
+		rule.WriteString("|" + strings.Repeat("-", width+2))
 	}
-	lines = slices.Insert(lines, 1, rule)
+	lines = slices.Insert(lines, 1, rule.String())
 	return fmt.Sprintf("## %s\n\n%s|\n\n", t.Title, strings.Join(lines, "|\n"))
 }
 

@@ -58,14 +58,15 @@ func (rep *report) markdown() string {
 }
 
 func (rep *report) commandLine() string {
-	line := cmp.Or(rep.Command, peersProgram.command)
+	var line strings.Builder
+	line.WriteString(cmp.Or(rep.Command, peersProgram.command))
 	for _, arg := range rep.Args {
 		if arg == "" || strings.ContainsAny(arg, ` ^$|()[]*?\`) {
 			arg = "'" + arg + "'"
 		}
-		line += " " + arg
+		line.WriteString(" " + arg)
 	}
-	return line
+	return line.String()
 }
 
 // heading is that of a row's table. Growth rows of the same cause share one.

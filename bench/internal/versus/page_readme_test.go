@@ -22,8 +22,8 @@ func TestReadmeTable(t *testing.T) {
 	tableOf := func(keys []string, entries []entry) (string, error) {
 		var rep report
 		for _, key := range keys {
-			r := result{Entries: entries}
-			r.Name = key
+			r := result{Entries: entries,
+				Name: key}
 			rep.Results = append(rep.Results, r)
 		}
 		file := filepath.Join(t.TempDir(), "results")

@@ -57,7 +57,7 @@ func (l faultyLog) Getter() (store.Get, error) {
 
 // A wrong, missing or doubled record fails each workload, as the first and as the last record of a log.
 func TestVerifierCatchesFaults(t *testing.T) {
-	for _, name := range strings.Fields(kit.Size("P1 P10", "P1 P4 P7 P9 P10 P11 clients/pipe/consume/100B")) {
+	for name := range strings.FieldsSeq(kit.Size("P1 P10", "P1 P4 P7 P9 P10 P11 clients/pipe/consume/100B")) {
 		for what, fault := range faults {
 			for at := range int64(2) {
 				tr := tinyTrial(name, t.TempDir())

@@ -127,7 +127,7 @@ func (w *Writer) reconnect(ctx context.Context, pause time.Duration) error {
 }
 
 func (w *Writer) tryReconnect(ctx context.Context) error {
-	f := &follower{reader: reader{client: w.client}}
+	f := &follower{client: w.client}
 	if err := f.openForWriting(ctx, w.local.hasAllOf); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func (f *follower) open(ctx context.Context) error {
 }
 
 func (f *follower) tryOpen(ctx context.Context) (err error) {
-	*f = follower{reader: reader{client: f.client}, until: f.until}
+	*f = follower{client: f.client, until: f.until}
 	if f.pointers, err = f.pointersToBases(ctx); err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (f *follower) openForWriting(ctx context.Context, canReplace func(*header) 
 	// Any earlier manifest saves most of the upload.
 	m := f.manifest
 	if m == nil && len(f.pointers) > 1 {
-		earlier := &follower{reader: reader{client: f.client}}
+		earlier := &follower{client: f.client}
 		if err := earlier.readFrom(ctx, f.pointers[len(f.pointers)-2].number); err != nil && !isUnreadable(err) {
 			return err
 		}

@@ -22,7 +22,7 @@ import (
 )
 
 func follow(store remote.Store) (*follower, error) {
-	f := &follower{reader: reader{client: &client{objects: store}}}
+	f := &follower{client: &client{objects: store}}
 	return f, f.open(context.Background())
 }
 

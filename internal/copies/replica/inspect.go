@@ -40,7 +40,7 @@ type BaseInfo struct {
 
 // List describes the copy in an object store. Errors: kafka.ErrInvalidConfig for an empty object store; those of RestoreTo.
 func List(ctx context.Context, store remote.Store) (Summary, error) {
-	f := &follower{reader: reader{client: &client{objects: store}}}
+	f := &follower{client: &client{objects: store}}
 	if err := f.open(ctx); err != nil {
 		return Summary{}, err
 	}

@@ -120,7 +120,7 @@ func (f *follower) explainObject(ctx context.Context, damage error) error {
 			continue
 		}
 		var first *increment
-		search := &follower{reader: reader{client: f.client}, pointers: f.pointers}
+		search := &follower{client: f.client, pointers: f.pointers}
 		search.extended = func(inc *increment) error {
 			if !slices.ContainsFunc(inc.extents(), func(e extent) bool { return e.objectID == failed.id }) {
 				return nil

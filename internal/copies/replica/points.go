@@ -45,7 +45,7 @@ func Points(ctx context.Context, store remote.Store, since time.Time, report fun
 		if base.number <= broken {
 			continue
 		}
-		f := &follower{reader: reader{client: c}}
+		f := &follower{client: c}
 		f.extended = func(inc *increment) error {
 			if f.head.Number == 0 || f.head.Incomplete || inc.AsOf < from {
 				return nil

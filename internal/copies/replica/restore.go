@@ -36,7 +36,7 @@ var errEmptyStore = fmt.Errorf("%w: the store has no remote copy under this pref
 
 // RestoreTo creates a data directory from a copy, and only reads the object store. See stream.RestoreRemote.
 func RestoreTo(ctx context.Context, o RestoreOptions) (Restored, error) {
-	f := &follower{reader: reader{client: &client{objects: o.Store}}}
+	f := &follower{client: &client{objects: o.Store}}
 	if !o.At.IsZero() {
 		f.until = max(kafka.Millis(o.At), 1)
 	}

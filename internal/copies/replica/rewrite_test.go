@@ -23,7 +23,7 @@ func TestRewriteRule(t *testing.T) {
 		{"doubled and settled", settled, 100, 100, 100, false, false},
 		{"doubled and large", young, smallExtent, smallExtent, smallExtent, false, false},
 	} {
-		extents := []extent{{objectID: c.in, Length: c.length, Of: c.of}, {objectID: objectID{Number: 9}, Length: c.run}}
+		extents := []extent{{objectID: c.in, Length: c.length, Of: c.of}, {Number: 9, Length: c.run}}
 		rule := rewriteRule{settled: settled, live: map[objectID]int64{c.in: c.length}}
 		kit.Eq(t, c.what+", by a base", rule.choose(extents), []bool{c.byBase, true})
 		rule.isPurge = true

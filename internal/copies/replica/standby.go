@@ -53,7 +53,7 @@ type standby struct {
 // Acquire makes the directory hold the newest state of the copy, and returns once this instance is its writer. The caller
 // then opens the directory with Writer.Recorder, and calls Start or Abandon. The errors are those of stream.OpenContext.
 func Acquire(ctx context.Context, o Options) (*Writer, error) {
-	s := &standby{o: &o, follower: &follower{reader: reader{client: &client{objects: o.Store}}}, began: time.Now(), id: randomID()}
+	s := &standby{o: &o, follower: &follower{client: &client{objects: o.Store}}, began: time.Now(), id: randomID()}
 	s.follower.key.logger = o.Logger
 	w, err := s.acquire(ctx)
 	if s.download != nil {

@@ -47,7 +47,7 @@ func (v *verifier) run(ctx context.Context) error {
 		if base.number <= broken {
 			continue
 		}
-		f := &follower{reader: reader{client: v.client}, pointers: bases}
+		f := &follower{client: v.client, pointers: bases}
 		f.extended = func(inc *increment) error { return v.check(ctx, f, inc) }
 		err := f.readFrom(ctx, base.number)
 		if err == nil && f.head.Incomplete {

@@ -111,8 +111,8 @@ func (l *Line) parsePosition(object []byte) error {
 		return errors.New(`"topic_id" has 32 hexadecimal digits; leave it out for the present topic of that name`)
 	}
 	l.Position = &look.Position{
-		TopicPartition: stream.TopicPartition{Topic: line.Topic, Partition: *line.Partition},
-		Position:       form.Position{Offset: *line.Offset, TopicID: line.TopicID, Newest: line.Newest.or(0), HasTimes: line.HasTimes},
+		Topic: line.Topic, Partition: *line.Partition,
+		Offset: *line.Offset, TopicID: line.TopicID, Newest: line.Newest.or(0), HasTimes: line.HasTimes,
 	}
 	return kafka.CheckTopicName(line.Topic)
 }

@@ -22,7 +22,7 @@ func (m *Monitor) RefuseRun(err error) { m.change(func(s *Status) { s.Ended = er
 
 // EndRun shows the error of Run, and forgets all else but the last checkpoint, which the metrics still show.
 func (m *Monitor) EndRun(err error) {
-	m.change(func(s *Status) { *s = Status{Status: follower.Status{Checkpoint: s.Checkpoint}, Ended: err} })
+	m.change(func(s *Status) { *s = Status{Checkpoint: s.Checkpoint, Ended: err} })
 }
 
 // OpenStore shows that the directory is open.

@@ -61,20 +61,20 @@ func TestRules(t *testing.T) {
 		{"before Run", Status{}, ""},
 		{"without a state", Status{Program: noLookups}, "loading"},
 		{"without its lookups", Status{Program: withLookups, Status: warm}, "loading"},
-		{"with its lookups", Status{Program: withLookups, Status: follower.Status{State: loaded, Lookups: loaded}}, ""},
-		{"drained", Status{Program: noLookups, Status: follower.Status{State: loaded, Checkpoint: final}}, "drained"},
-		{"drained, and loading again", Status{Program: noLookups, Status: follower.Status{Checkpoint: final}}, "loading"},
+		{"with its lookups", Status{Program: withLookups, State: loaded, Lookups: loaded}, ""},
+		{"drained", Status{Program: noLookups, State: loaded, Checkpoint: final}, "drained"},
+		{"drained, and loading again", Status{Program: noLookups, Checkpoint: final}, "loading"},
 		{"a plain standby that loads", Status{Program: noLookups, IsStandby: true}, "loading"},
 		{"a plain standby", Status{Program: noLookups, IsStandby: true, Status: cold}, "redirects"},
 		{"a shard's standby that loads", Status{Program: noLookups, IsStandby: true, Role: follows}, "loading redirects refuses-views"},
 		{"a shard's standby", Status{Program: noLookups, IsStandby: true, Role: follows, Status: warm}, "redirects warm"},
 		{
-			"a shard that still commits", Status{Program: noLookups, IsStandby: true, Role: follows, Status: cold, Shard: Shard{IsWriting: true}},
+			"a shard that still commits", Status{Program: noLookups, IsStandby: true, Role: follows, Status: cold, IsWriting: true},
 			"redirects refuses-views",
 		},
 		{"a shard that has left", Status{Program: noLookups, IsStandby: true, Role: none, Status: warm}, "elsewhere redirects refuses-views"},
 		{"a shard that is about to be owned", Status{Program: noLookups, Role: follows}, "loading"},
-		{"a shard that has failed", Status{Program: noLookups, Role: follows, Status: warm, Shard: Shard{hasFailed: true}}, ""},
+		{"a shard that has failed", Status{Program: noLookups, Role: follows, Status: warm, hasFailed: true}, ""},
 	} {
 		kit.Eq(t, c.name, rulesOf(&c.status), c.want)
 	}
@@ -98,7 +98,7 @@ func TestPosition(t *testing.T) {
 		{"a damaged position", oneKey{key: stored.key, value: []byte("{")}, stream.TopicInfo{Name: "in"}, false},
 		{"no state", nil, stream.TopicInfo{Name: "in"}, false},
 	} {
-		s := Status{Status: follower.Status{State: c.state}, Inputs: map[string]stream.TopicInfo{"in": c.topic}}
+		s := Status{State: c.state, Inputs: map[string]stream.TopicInfo{"in": c.topic}}
 		offset, isKnown := s.Position(tp)
 		kit.Eq(t, c.name, isKnown && offset == 7, c.isKnown)
 	}

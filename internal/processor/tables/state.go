@@ -28,10 +28,8 @@ type State struct {
 func New(schema *Schema, c cache.Cache, digest form.Digest, fields form.Fields) (_ *State, err error) {
 	work := newWorkspace(c, digest)
 	s := &State{
-		source: source{
-			schema: schema, state: work, fields: fields, work: work, windows: map[string]*windowKind{},
-			isWritten: map[collection]bool{}, isUnguarded: map[collection]bool{},
-		},
+		schema: schema, state: work, fields: fields, work: work, windows: map[string]*windowKind{},
+		isWritten: map[collection]bool{}, isUnguarded: map[collection]bool{},
 		scratch: make([]byte, 0, 1024), isGrowing: map[string]bool{}, nextClosing: form.None,
 	}
 	defer s.Rest()

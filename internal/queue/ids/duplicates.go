@@ -168,7 +168,7 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 	if sabotage.On(sabotage.IDForgotten) {
 		return
 	}
-	owner := jobtable.Owner{Location: jobtable.Location{Offset: job.Offset}}
+	owner := jobtable.Owner{Offset: job.Offset}
 	ended := q.Now.Wall
 	if e.Voucher == nil {
 		r.NoteArrivals()

@@ -31,7 +31,7 @@ func (p *Partition) Key(offset int64) Key { return Key{p, offset} }
 
 // StoredPlace returns the place of an offset as the tables have it.
 func (p *Partition) StoredPlace(offset int64) jobtable.Place {
-	return jobtable.Place{Topic: p.ID.Topic, Location: jobtable.Location{Partition: p.TP.Partition, Offset: offset}}
+	return jobtable.Place{Topic: p.ID.Topic, Partition: p.TP.Partition, Offset: offset}
 }
 
 // NamedPlace converts a stored place to a Place. The topic's name is "" if the queue no longer has the topic.

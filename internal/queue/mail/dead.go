@@ -21,7 +21,7 @@ func NoteFatal(p *ledger.Partition, job *jobtable.Job, box string, number int64)
 	if err != nil {
 		return err
 	}
-	fatal := jobtable.FatalMessage{Message: jobtable.Message{Box: box, Number: number}}
+	fatal := jobtable.FatalMessage{Box: box, Number: number}
 	return notes.Set(p, job, totals, fatal.Note())
 }
 

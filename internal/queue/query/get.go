@@ -14,7 +14,7 @@ import (
 // Get returns the open job with an id, or else the job with that id that ended last. It never returns a replaced job. Errors:
 // kafka.ErrUnknownJob.
 func (r *Reader) Get(ctx context.Context, id string) (Job, error) {
-	return r.GetBy(ctx, Query{Filter: Filter{ID: id}})
+	return r.GetBy(ctx, Query{ID: id})
 }
 
 // GetBy is like Get, but takes the id and further options from a query.
@@ -144,18 +144,18 @@ func (r *Reader) getUnlessFinished(ctx context.Context, id string) (Job, error) 
 			return job, err
 		}
 	}
-	return r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+	return r.GetBy(ctx, Query{ID: id, NoRecords: true})
 }
 
 // GetHolder is Get without the record. It does not wait for the history if the job is open, or its id is remembered.
 func (r *Reader) GetHolder(ctx context.Context, id string) (Job, error) {
 	if r.queue.IsHistoryPending() {
-		job, err := r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true, NoHistory: true})
+		job, err := r.GetBy(ctx, Query{ID: id, NoRecords: true, NoHistory: true})
 		if err == nil && !job.Status.State.IsDead() {
 			return job, nil
 		}
 	}
-	return r.GetBy(ctx, Query{Filter: Filter{ID: id}, NoRecords: true})
+	return r.GetBy(ctx, Query{ID: id, NoRecords: true})
 }
 
 // WithJob calls fn with the lock and with the job that has an id, if that is open or dead. Errors: kafka.ErrUnknownJob.

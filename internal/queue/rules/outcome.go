@@ -42,7 +42,7 @@ func IsKeptInHistory(o jobtable.Outcome) bool {
 // EndOf describes a job that has ended at a time of the wall clock.
 func EndOf(job *jobtable.Job, outcome jobtable.Outcome, wall int64) jobtable.Ended {
 	return jobtable.Ended{
-		Offset: job.Offset, Followers: job.Followers, End: jobtable.End{Outcome: outcome}, ID: job.ID,
+		Offset: job.Offset, Followers: job.Followers, Outcome: outcome, ID: job.ID,
 		Attempts: job.Attempts, Reason: job.Reason, Time: wall,
 	}
 }

@@ -83,7 +83,7 @@ func (u *Unwinder) dropUndos(p *ledger.Partition, e *jobtable.Ending, v jobtable
 		}
 		q.Spend(ledger.JobCost)
 		end := jobtable.End{Outcome: jobtable.WasRemoved, Value: []byte(v.Cause)}
-		if err = u.passUndo(p, e, &undo, jobtable.UndoJob{Child: jobtable.Child{End: end}}); err == nil {
+		if err = u.passUndo(p, e, &undo, jobtable.UndoJob{End: end}); err == nil {
 			names = append(names, undo.Name)
 		}
 	}

@@ -20,7 +20,7 @@ func (w *call) followSuccessor(ctx context.Context, replaced *query.Job) error {
 			later = append(later, job)
 		}
 	}
-	for job, err := range w.waits.reader.Scan(ctx, query.Query{Filter: query.Filter{ID: w.watch.key.id}, NoRecords: true, Expected: 2}) {
+	for job, err := range w.waits.reader.Scan(ctx, query.Query{ID: w.watch.key.id, NoRecords: true, Expected: 2}) {
 		if err != nil {
 			return err
 		}

@@ -92,7 +92,7 @@ func (w *call) awaitEnd(ctx context.Context) (job query.Job, hasEnded bool, err 
 func (w *call) look(ctx context.Context) (query.Job, error) {
 	id := w.watch.key.id
 	if w.at == nil {
-		return w.waits.reader.GetBy(ctx, query.Query{Filter: query.Filter{ID: id}, NoRecords: true})
+		return w.waits.reader.GetBy(ctx, query.Query{ID: id, NoRecords: true})
 	}
 
 	job, err := w.lookAtPlace(ctx)

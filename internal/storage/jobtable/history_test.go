@@ -49,7 +49,7 @@ func (m *sideModel) endCommit(succeeds bool) {
 
 func (m *sideModel) endJobs() {
 	i := m.r.IntN(min(len(m.free), 8))
-	e := Ended{Offset: m.free[i], Time: m.now, Attempts: 1, End: End{Outcome: Succeeded}}
+	e := Ended{Offset: m.free[i], Time: m.now, Attempts: 1, Outcome: Succeeded}
 	for m.r.IntN(2) == 0 && m.free[i+int(e.Followers)+1] == e.Offset+e.Followers+1 {
 		e.Followers++
 	}
@@ -247,7 +247,7 @@ func TestSpanLargerThanAChunk(t *testing.T) {
 	_, tables, err := newFakeStore().open(DefaultLimits, 1)
 	kit.Check(t, err)
 	const last = 2*maxChunkJobs + 5
-	tables[0].AddToHistory(Ended{Followers: last, Time: 1, End: End{Outcome: WasCancelled}})
+	tables[0].AddToHistory(Ended{Followers: last, Time: 1, Outcome: WasCancelled})
 	next := int64(last)
 	for from := Start; next >= 0; {
 		for _, e := range kit.Must(tables[0].HistoryFrom(from, 50_000))(t) {

@@ -126,7 +126,7 @@ func (s *Store) CatchUp(isBackup bool, now int64) error {
 		return err
 	}
 	restored := Restored{
-		Loss:            Loss{Epoch: engine.Incarnation + margin, Time: now},
+		Epoch: engine.Incarnation + margin, Time: now,
 		FirstProducerID: engine.NextProducerID + age*idsPerMilli,
 	}
 	b := s.NewBatch()

@@ -111,8 +111,8 @@ func TestReadOnlyKnowsEveryMethod(t *testing.T) {
 			"GetDiskUsage", "List", "Open", "OpenDir", "PathBase", "PathDir", "PathJoin", "Stat", "Unwrap",
 		}},
 	} {
-		for i := range c.of.NumMethod() {
-			if m := c.of.Method(i).Name; !slices.Contains(c.known, m) {
+		for method := range c.of.Methods() {
+			if m := method.Name; !slices.Contains(c.known, m) {
 				t.Errorf("%s.%s is not known to the read-only view", c.of, m)
 			}
 		}

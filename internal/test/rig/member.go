@@ -97,14 +97,15 @@ func PollUntilStable(t testing.TB, eng *stream.Engine, ms ...*GroupMember) {
 			m.PollOnce(t)
 		}
 		g := GroupOf(t, eng)
-		now := fmt.Sprint(g.State, g.Generation)
+		var now strings.Builder
+		now.WriteString(fmt.Sprint(g.State, g.Generation))
 		for _, m := range ms {
-			now += fmt.Sprint(m.Assignment(), m.Group().Generation == g.Generation)
+			now.WriteString(fmt.Sprint(m.Assignment(), m.Group().Generation == g.Generation))
 		}
-		if now == before && g.State == "Stable" {
+		if now.String() == before && g.State == "Stable" {
 			return
 		}
-		before = now
+		before = now.String()
 	}
 	t.Fatalf("the group does not come to rest: %s", before)
 }

@@ -383,8 +383,7 @@ func (g *TimedDir) Holes(p stream.TopicPartition) (n int, damage []*stream.Corru
 			kit.Check(g.T, c.Close(g.T.Context()))
 			return n, damage
 		}
-		var d *stream.CorruptError
-		if errors.As(err, &d) {
+		if d, ok := errors.AsType[*stream.CorruptError](err); ok {
 			damage = append(damage, d)
 			err = c.Seek(p, d.To)
 		}

@@ -14,7 +14,7 @@ func TestOffsetMap(t *testing.T) {
 	copies := map[int64]int64{}
 	var offset int64
 	for range 10 {
-		b := spanBuilder{Span: Span{From: offset}}
+		b := spanBuilder{From: offset}
 		for range rand.IntN(3) * 10 * indexedRuns {
 			if rand.IntN(2) == 0 {
 				copies[offset] = p.checkedOffset + b.Count

@@ -56,7 +56,7 @@ func (c *Chunk) addOrigins(base int64, limit int) error {
 	out := Chunk{Cleaner: c.Cleaner}
 	copies := copyBuilder{base: base, limit: limit}
 	copies.Reset(out.Attach(0))
-	span := spanBuilder{Span: Span{From: c.From}}
+	span := spanBuilder{From: c.From}
 	next := c.Next
 	records := source.Iter()
 	for offset := range c.offsets() {

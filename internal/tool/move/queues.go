@@ -119,7 +119,7 @@ func (s Local) surveyQueue(ctx context.Context, q *queue.Queue, topics []string)
 
 // countWorkflows adds the open jobs of a topic that have notes, mail or a parent, or that replace others.
 func (out *Queue) countWorkflows(ctx context.Context, q *queue.Queue, topic string) error {
-	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{Topic: topic}, NoRecords: true}) {
+	for job, err := range q.Reader.Scan(ctx, query.Query{Topic: topic, NoRecords: true}) {
 		if err != nil {
 			return err
 		}

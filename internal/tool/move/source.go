@@ -194,7 +194,7 @@ func (s Local) Read(ctx context.Context, req ReadRequest) (*Chunk, error) {
 // readChunk reads committed records from offset from on, until it reaches to or the chunk is full.
 func readChunk(ctx context.Context, l *broker.LogHandle, from, to int64) (*Chunk, error) {
 	c := &Chunk{}
-	span := spanBuilder{Span: Span{From: from}}
+	span := spanBuilder{From: from}
 	var b batch.Builder
 	b.Reset(c.Attach(0))
 	err := l.ScanCommitted(ctx, from, to, func(r *batch.Record) bool {

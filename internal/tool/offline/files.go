@@ -288,8 +288,7 @@ func removeAll(fsys vfs.FS, dir string) error {
 // lock takes the directory's lock.
 func lock(fsys vfs.FS, dir string) (io.Closer, error) {
 	l, err := fsys.Lock(path.Join(dir, datadir.FileLock))
-	var held *vfs.LockedError
-	if errors.As(err, &held) {
+	if _, ok := errors.AsType[*vfs.LockedError](err); ok {
 		err = fmt.Errorf("%w: %w", kafka.ErrLocked, err)
 	}
 	return l, err

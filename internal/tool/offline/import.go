@@ -315,8 +315,8 @@ func (job *logImport) copySegment(f *file, next int64) error {
 
 func (job *logImport) corrupt(f *file, span log.Span, reason error) error {
 	return &kafka.CorruptError{
-		TopicPartition: kafka.TopicPartition{Topic: job.Topic, Partition: job.Partition},
-		From:           span.From, To: span.To, File: f.path, Pos: span.Pos, Reason: reason,
+		Topic: job.Topic, Partition: job.Partition,
+		From: span.From, To: span.To, File: f.path, Pos: span.Pos, Reason: reason,
 	}
 }
 

@@ -171,7 +171,7 @@ func (trace *txnTrace) onBatch(b batch.Batch) error {
 		return nil
 	}
 	if trace.open[id] == nil {
-		trace.open[id] = &openTxn{OpenTxn: log.OpenTxn{ProducerID: id, Epoch: b.ProducerEpoch(), First: offset}}
+		trace.open[id] = &openTxn{ProducerID: id, Epoch: b.ProducerEpoch(), First: offset}
 	}
 	trace.open[id].last = offset
 	trace.open[id].Time = b.MaxTimestamp()

@@ -41,8 +41,8 @@ func newLogWriter(fsys vfs.FS, root string, t meta.Topic, n int32, start int64) 
 	}
 	tp := kafka.TopicPartition{Topic: t.Name, Partition: n}
 	w := &logWriter{
-		ClosedLog: meta.ClosedLog{Start: start, End: start, TxnIndexes: map[int64]meta.TxnIndex{}},
-		fs:        fsys, dir: path.Join(root, datadir.Topics, tp.String()), out: bufio.NewWriterSize(nil, 256<<10),
+		Start: start, End: start, TxnIndexes: map[int64]meta.TxnIndex{},
+		fs: fsys, dir: path.Join(root, datadir.Topics, tp.String()), out: bufio.NewWriterSize(nil, 256<<10),
 		indexer: log.NewIndexer(log.Options{TopicPartition: tp, TopicID: t.ID.String(), Settings: config.Settings}),
 	}
 	if err := makeDirs(fsys, root, path.Join(datadir.Topics, tp.String())); err != nil {

@@ -207,7 +207,7 @@ func showOverviewOfCluster(ctx context.Context, b backendClient, req OverviewReq
 		o.Processors = summarizeProcessors(client.ProcessorMetrics[stream.ProcessorMetrics](ctx, internals.ProcessorsOf(b.client)))
 	}
 	for _, s := range surveys {
-		summary := QueueSummary{Queue: Queue{Group: Text(s.Name)}, LacksAccepted: s.Pace == nil}
+		summary := QueueSummary{Group: Text(s.Name), LacksAccepted: s.Pace == nil}
 		if s.Err != nil {
 			summary.Error = s.Err.Error()
 			o.IsPartial = true

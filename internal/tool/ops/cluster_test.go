@@ -30,7 +30,7 @@ func TestCancelSaysWhatBecomesOfTheUndosOfADeadChild(t *testing.T) {
 		kit.Advance(time.Second)
 
 		b := kit.Must(backendOf(e))(t)
-		req := RepairRequest{OneJob: OneJob{Group: "q", ID: "order"}, Action: ActionCancel}
+		req := RepairRequest{Group: "q", ID: "order", Action: ActionCancel}
 		effects := kit.Must(runOnBackend(t, b, PlanRepairJob, req))(t)[0].Effects
 		kit.Contains(t, fmt.Sprint(effects), "If a child succeeds afterwards, its undos run.")
 	})

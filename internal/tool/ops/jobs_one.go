@@ -25,7 +25,7 @@ type OneJob struct {
 func placeOf(job *stream.Job) ledger.Place { return placeAt(job.Topic, job.Partition, job.Offset) }
 
 func placeAt(topic string, partition int32, offset int64) ledger.Place {
-	return ledger.Place{TopicPartition: stream.TopicPartition{Topic: topic, Partition: partition}, Offset: offset}
+	return ledger.Place{Topic: topic, Partition: partition, Offset: offset}
 }
 
 func filterAt(at ledger.Place) stream.JobFilter {
@@ -58,7 +58,7 @@ func (req OneJob) find(ctx context.Context, b backendClient, queue *stream.Queue
 // still waits for its handler or its undos. It can also be a job with undos that was dismissed, or dropped as a duplicate, and the
 // result then has no outcome.
 func (req OneJob) findEnding(ctx context.Context, b backendClient) (stream.Job, error) {
-	job := stream.Job{Record: stream.Record{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset}, State: stream.JobFinished}
+	job := stream.Job{Topic: req.Topic, Partition: req.Partition, Offset: req.Offset, State: stream.JobFinished}
 	events, err := b.JobTimeline(ctx, string(req.Group), placeOf(&job), "")
 	if err != nil && !errors.Is(err, stream.ErrUnknownJob) {
 		return stream.Job{}, err

@@ -111,7 +111,7 @@ func countWithNotes(ctx context.Context, q *queue.Queue, partitions []*broker.Pa
 	// A record that the queue has not read yet has no notes. Scanning by state avoids reading such a backlog.
 	states := slices.Concat(rules.ReadyStates, rules.DeadStates,
 		[]jobtable.State{jobtable.Scheduled, jobtable.Held, jobtable.InWork, jobtable.Retrying})
-	for job, err := range q.Reader.Scan(ctx, query.Query{Filter: query.Filter{States: states}, Order: query.ByState, NoRecords: true}) {
+	for job, err := range q.Reader.Scan(ctx, query.Query{States: states, Order: query.ByState, NoRecords: true}) {
 		if err == nil && isReset[job.TopicPartition] && job.Status.Is(jobtable.HasNotes) {
 			jobs += job.Status.Len()
 		}

@@ -27,7 +27,7 @@ func setBalance(t *testing.T, c stream.Client, balance int) (stop func()) {
 }
 
 func readBalance(ctx context.Context, target *Target) (balance string, err error) {
-	req := StateScanRequest{StateSelection: StateSelection{Processor: "bank", Key: new(Text("ann"))}}
+	req := StateScanRequest{Processor: "bank", Key: new(Text("ann"))}
 	err = ScanState.Run(ctx, target, req, func(e StateEntry) error {
 		balance += string(e.Value)
 		return nil
@@ -142,7 +142,7 @@ func TestStateCopyOutlastsASlowRequest(t *testing.T) {
 	files := watchTemporaryFiles(t)
 	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
 		setBalance(t, e, 1)()
-		req := StateScanRequest{StateSelection: StateSelection{Processor: "bank"}}
+		req := StateScanRequest{Processor: "bank"}
 		kit.Check(t, ScanState.Run(t.Context(), InProgram(e, silent{}), req, func(StateEntry) error {
 			time.Sleep(2 * copyLifetime)
 			kit.Eq(t, "copies", len(files()), 1)
@@ -161,7 +161,7 @@ func TestStateScanReportsAFailedRead(t *testing.T) {
 			state.Table[int]{Name: "limits"}.Put(tx, "ann", 2)
 			return nil
 		}))
-		req := StateScanRequest{StateSelection: StateSelection{Processor: "bank"}}
+		req := StateScanRequest{Processor: "bank"}
 		err := ScanState.Run(t.Context(), InProgram(e, silent{}), req, func(StateEntry) error {
 			stop()
 			return nil

@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"log/slog"
+	"strings"
 )
 
 // WarningsTo returns a logger that sends its warnings and errors as notes.
@@ -18,10 +19,11 @@ func (h noteHandler) WithAttrs([]slog.Attr) slog.Handler { return h }
 func (h noteHandler) WithGroup(string) slog.Handler      { return h }
 
 func (h noteHandler) Handle(_ context.Context, r slog.Record) error {
-	text := r.Message
+	var text strings.Builder
+	text.WriteString(r.Message)
 	for attribute := range r.Attrs {
-		text += "; " + attribute.String()
+		text.WriteString("; " + attribute.String())
 	}
-	h.observer.Notef("%s", text)
+	h.observer.Notef("%s", text.String())
 	return nil
 }

@@ -103,7 +103,7 @@ type confirmScreen struct {
 
 func (v *visit) confirmChange() error {
 	queue := v.query.Get("queue")
-	s := &confirmScreen{frame: frame{Section: "queues"}, Queue: queue, Address: v.here(), Back: v.listOfButton()}
+	s := &confirmScreen{Section: "queues", Queue: queue, Address: v.here(), Back: v.listOfButton()}
 	s.Hidden = []setting{tokenField()}
 	var err error
 	switch change := v.query.Get("change"); change {

@@ -51,7 +51,7 @@ func (v *visit) showGroup() error {
 	}
 
 	s := &groupScreen{
-		frame: frame{Title: printableText(name), Section: "groups"}, State: g.State, HighestLag: 1,
+		Title: printableText(name), Section: "groups", State: g.State, HighestLag: 1,
 		Members:     ops.Within(members, g.Members),
 		MemberPager: v.pagerOf("members", len(g.Members)), Pager: v.pagerOf("page", g.AllPartitions),
 	}

@@ -95,7 +95,7 @@ func (v *visit) showJob() error {
 	if err != nil {
 		return err
 	}
-	s := &jobScreen{frame: frame{Section: "queues"}, Queue: printableText(ops.Text(v.name("queue"))), Outcome: v.outcome()}
+	s := &jobScreen{Section: "queues", Queue: printableText(ops.Text(v.name("queue"))), Outcome: v.outcome()}
 	timeline, hasTimeline, err := one(v, ops.ShowTimeline, v.oneJob())
 	if err := v.tolerate(err); err != nil {
 		return err

@@ -83,10 +83,10 @@ func (v *visit) newPhrase(queue string, p ops.Phrase) phrase {
 func (v *visit) newTree(queue string, from ops.Tree) tree {
 	t := tree{More: from.MoreChildren}
 	for _, child := range from.Children {
-		b := branch{Tree: v.newTree(queue, child.Tree)}
-		b.Name = shortName(cmp.Or(child.Name, "descendant"))
-		b.Status = statusFor(child.Word())
-		b.Error = shortError(string(child.Error))
+		b := branch{Tree: v.newTree(queue, child.Tree),
+			Name:   shortName(cmp.Or(child.Name, "descendant")),
+			Status: statusFor(child.Word()),
+			Error:  shortError(string(child.Error))}
 		if child.Value != "" && v.site.config.Hide == nil { // see newChildRow
 			b.preview = newPreview([]byte(child.Value))
 		}

@@ -116,7 +116,7 @@ func (v *visit) showOverview() error {
 	if err != nil {
 		return err
 	}
-	s := &overviewScreen{frame: frame{Title: "Overview", Section: "overview"}, UsedBytes: o.CapacityBytes - o.FreeBytes}
+	s := &overviewScreen{Title: "Overview", Section: "overview", UsedBytes: o.CapacityBytes - o.FreeBytes}
 	s.tables = v.tablesOf(
 		greatest(o.Groups, func(g ops.GroupSummary) int64 { return g.Lag }),
 		greatest(o.Queues, func(q ops.QueueSummary) int64 { return q.Backlog() + q.Dead }),
@@ -165,7 +165,7 @@ func (v *visit) showList() error {
 	if err != nil {
 		return err
 	}
-	s := &listScreen{frame: frame{Section: v.query.Get("list")}, Filter: v.typed("filter")}
+	s := &listScreen{Section: v.query.Get("list"), Filter: v.typed("filter")}
 	window := v.window("page")
 	switch s.Section {
 	case "topics":

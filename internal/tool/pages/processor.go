@@ -145,7 +145,7 @@ func (v *visit) showProcessors() error {
 	if err != nil {
 		return err
 	}
-	s := &processorsScreen{frame: frame{Title: "Processors", Section: "processors"}, Pager: v.pagerOf("page", survey.All)}
+	s := &processorsScreen{Title: "Processors", Section: "processors", Pager: v.pagerOf("page", survey.All)}
 	for _, p := range survey.Processors {
 		s.Rows = append(s.Rows, processorRow{v.cardOf(p), v.site.processorTrends.lagChart(p)})
 	}
@@ -179,7 +179,7 @@ func (v *visit) showProcessor() error {
 	}
 	v.turnBufferingOff()
 	p := survey.Processors[0]
-	s := &processorScreen{frame: frame{Title: name, Section: "processors"}, Card: v.cardOf(p), Key: v.typed("key")}
+	s := &processorScreen{Title: name, Section: "processors", Card: v.cardOf(p), Key: v.typed("key")}
 	switch {
 	case v.query.Has("table"):
 		return v.showCollection(s)

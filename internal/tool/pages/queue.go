@@ -82,7 +82,7 @@ type errorRow struct {
 
 func (v *visit) showQueue() error {
 	name := ops.Text(v.name("queue"))
-	s := &queueScreen{frame: frame{Title: printableText(name), Section: "queues"}, Outcome: v.outcome()}
+	s := &queueScreen{Title: printableText(name), Section: "queues", Outcome: v.outcome()}
 	queue, err := v.loadQueue()
 	if err != nil {
 		return err

@@ -162,7 +162,7 @@ func (v *visit) showRecord() error {
 // newRecordScreen returns the screen of a record, without the links to other records. r must have passed Config.Hide.
 func (v *visit) newRecordScreen(topic string, r ops.Record, address string) *recordScreen {
 	s := &recordScreen{
-		frame: frame{Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics"},
+		Title: fmt.Sprintf("%s-%d at %d", topic, r.Partition, r.Offset), Section: "topics",
 		Topic: topic, Record: r, Key: shortened(r.Key, fieldLength),
 		MoreHeaders: max(len(r.Headers)-shownHeaders, 0), Size: int64(len(r.Value)), Download: address + "&download=value",
 	}

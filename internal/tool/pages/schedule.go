@@ -33,7 +33,7 @@ func (v *visit) showSchedule() error {
 	if err != nil {
 		return err
 	}
-	s := &scheduleScreen{frame: frame{Title: printableText(details.Name), Section: "schedules"}, Outcome: v.outcome()}
+	s := &scheduleScreen{Title: printableText(details.Name), Section: "schedules", Outcome: v.outcome()}
 	s.Facts = scheduleFacts(&details.Schedule, o.Now)
 	s.IsOfRun = details.Scheduler == ""
 	if v.site.config.AllowChanges {
@@ -71,7 +71,7 @@ func (v *visit) newScheduleQuestion() *questionScreen {
 	name := printableText(v.oneSchedule().Name)
 	back := v.here("change", "")
 	return &questionScreen{
-		frame:  frame{Title: "Run " + name + " now", Section: "schedules"},
+		Title: "Run " + name + " now", Section: "schedules",
 		Crumbs: []action{{"Schedules", "?list=schedules"}, {name, back}}, Address: v.here(), Back: back, Button: "Run now",
 		Hidden: []setting{tokenField()},
 	}

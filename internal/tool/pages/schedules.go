@@ -25,7 +25,7 @@ func (v *visit) showSchedules() error {
 	if err != nil {
 		return err
 	}
-	s := &schedulesScreen{frame: frame{Title: "Schedules", Section: "schedules"}, Filter: v.typed("filter")}
+	s := &schedulesScreen{Title: "Schedules", Section: "schedules", Filter: v.typed("filter")}
 	window := v.window("page")
 	if v.invalid != nil {
 		return v.invalid

@@ -143,7 +143,7 @@ func (v *visit) searchRecords() error {
 	if err != nil {
 		return err
 	}
-	s := &recordSearchScreen{frame: frame{Title: "Search in " + form.Topic, Section: "topics"}, Form: form}
+	s := &recordSearchScreen{Title: "Search in " + form.Topic, Section: "topics", Form: form}
 	request := v.recordSelection(o.Now)
 	if v.invalid != nil {
 		s.Mistake = v.invalid.Error()

@@ -72,7 +72,7 @@ func (v *visit) searchJobs() error {
 	if _, err := v.loadOverview(); err != nil {
 		return err
 	}
-	s := &jobSearchScreen{frame: frame{Title: "Search in " + form.Queue, Section: "queues"}, Form: form, Terms: terms}
+	s := &jobSearchScreen{Title: "Search in " + form.Queue, Section: "queues", Form: form, Terms: terms}
 	s.Tab = link("queue", form.Queue, "state", v.query.Get("state"))
 	s.Outcome = v.outcome()
 	if v.invalid != nil {
@@ -104,7 +104,7 @@ func (v *visit) findAnywhere() error {
 	if err != nil {
 		return err
 	}
-	s := &findScreen{frame: frame{Title: "Find a job or a key", Find: v.typedTerm("find")}, Outcome: v.outcome()}
+	s := &findScreen{Title: "Find a job or a key", Find: v.typedTerm("find"), Outcome: v.outcome()}
 	text := v.term("find")
 	if text == "" {
 		s.Mistake = "give an id, the beginning of one, or a key"
@@ -152,10 +152,10 @@ func (v *visit) findRows(ctx context.Context, request ops.FindRequest, send func
 		record := v.hidden(found.Topic, found.Record)
 		where := fmt.Sprintf("row %d of %s", found.Row, printableText(ops.Text(found.Outbox)))
 		row := jobRow{
-			recordRow: recordRow{Key: shortened(record.Key, previewLength), preview: newPreview(record.Value)},
-			ID:        cmp.Or(shortened(record.Header(stream.HeaderJobID), stream.MaxJobID), where),
-			Kind:      shortened(record.Header(stream.HeaderKind), previewLength),
-			Status:    status{"in the outbox", "busy"}, When: where, Time: -1, Error: found.Failure,
+			Key: shortened(record.Key, previewLength), preview: newPreview(record.Value),
+			ID:     cmp.Or(shortened(record.Header(stream.HeaderJobID), stream.MaxJobID), where),
+			Kind:   shortened(record.Header(stream.HeaderKind), previewLength),
+			Status: status{"in the outbox", "busy"}, When: where, Time: -1, Error: found.Failure,
 		}
 		if found.Failure != "" {
 			row.Status = status{"stuck in the outbox", "bad"}

@@ -78,7 +78,7 @@ func (e shownEntry) isFoundBy(key *ops.Text) bool {
 
 // entriesOf returns the first entries of a key and of its longer keys in each collection.
 func (v *visit) entriesOf(ctx context.Context, processor string, key ops.Text, valueLength int) (rows []entryRow, _ error) {
-	request := ops.StateScanRequest{StateSelection: ops.StateSelection{Processor: processor, Key: &key}, Limit: entriesOfKey}
+	request := ops.StateScanRequest{Processor: processor, Key: &key, Limit: entriesOfKey}
 	var lastShown ops.StateCollection
 	err := ops.ScanState.Run(ctx, v.target, request, func(found ops.StateEntry) error {
 		if isBookkeeping(found.Collection()) {

@@ -55,7 +55,7 @@ func (v *visit) showTopic() error {
 		return err
 	}
 
-	s := &topicScreen{frame: frame{Title: name, Section: "topics"}, Settings: settingsOf(topic)}
+	s := &topicScreen{Title: name, Section: "topics", Settings: settingsOf(topic)}
 	s.TopicSummary = ops.TopicSummary{Topic: name, Partitions: topic.Partitions}
 	if i := slices.IndexFunc(o.Topics, func(t ops.TopicSummary) bool { return t.Topic == name }); i >= 0 {
 		s.Bytes = o.Topics[i].Bytes
@@ -90,7 +90,7 @@ func (v *visit) showMissingTopic(name string, unknown error) error {
 	if _, err := v.loadOverview(); err != nil {
 		return err
 	}
-	s := &topicScreen{frame: frame{Title: name, Section: "topics"}, Readers: v.readersOf(name)}
+	s := &topicScreen{Title: name, Section: "topics", Readers: v.readersOf(name)}
 	if len(s.Readers.Groups)+len(s.Readers.Queues) == 0 {
 		return unknown
 	}

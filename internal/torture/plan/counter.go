@@ -20,7 +20,7 @@ type offsetKey struct {
 
 // NewCounter returns the counter of a run that has made no step.
 func NewCounter() *Counter {
-	return &Counter{Steps: Steps{Levels: map[Series]int64{}, Marks: map[Series][]int64{}}, highestOffsets: map[offsetKey]int64{}}
+	return &Counter{Levels: map[Series]int64{}, Marks: map[Series][]int64{}, highestOffsets: map[offsetKey]int64{}}
 }
 
 // HasCommitted reports whether the service has sent an offset.

@@ -50,11 +50,12 @@ func (t *term) copiedPrefix(topic string) string {
 
 // copiedEntry returns the entry of a report for a topic that has been copied up to these ends, by partition.
 func (t *term) copiedEntry(topic string, ends []int64) string {
-	entry := t.copiedPrefix(topic)
+	var entry strings.Builder
+	entry.WriteString(t.copiedPrefix(topic))
 	for _, end := range ends {
-		entry += fmt.Sprint(":", end)
+		entry.WriteString(fmt.Sprint(":", end))
 	}
-	return entry
+	return entry.String()
 }
 
 // lists reports whether the topic is among those of the queue, or may be.

@@ -38,7 +38,7 @@ var rewrite = flag.Bool("rewrite", false, "rewrite testdata/calls.golden")
 // sampleCalls returns a call of each kind, with all its arguments and results.
 func sampleCalls() []call {
 	at := time.Unix(1_800_000_000, 5)
-	place := ledger.Place{TopicPartition: kafka.TopicPartition{Topic: "t", Partition: 1}, Offset: 2}
+	place := ledger.Place{Topic: "t", Partition: 1, Offset: 2}
 	id := lease.ID{Place: place, Number: 3, Started: 4}
 	headers := []stream.Header{{Key: "\xff", Value: []byte{}}, {Key: "h"}}
 	record := stream.Record{Topic: "t", Partition: 1, Offset: 2, LeaderEpoch: 3, Timestamp: at, Value: []byte("v"), Headers: headers}
@@ -109,18 +109,16 @@ func sampleCalls() []call {
 		&childrenCall{id, []string{"c"}, []stream.ChildJob{child}},
 		&beginStepCall{lease: id, step: client.RunningStep{Name: "s", Began: 1}},
 		&repairCall{operator.Repair{Kind: operator.RemoveMessage, At: place, ID: "id", Name: "b", Message: 7, IsDryRun: true}, []string{"s"}},
-		&timelineCall{place, "id", []timeline.Entry{{At: place, Event: jobtable.Event{
+		&timelineCall{place, "id", []timeline.Entry{{At: place,
 			Kind: "k", Name: "n", Outcome: "o", Time: 1, End: 2, Until: 3, Count: 4, Worker: "w", Error: "e", Box: "b", Value: []byte("v"),
-			Message: 5, IsInner: true,
-		}}}},
+			Message: 5, IsInner: true}}},
 		&noteCall{"id", "n", []byte("v"), true},
 		&paceCall{pace: &backend.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
 		&declareCall{worker: "w", declared: declared},
 		&continueCall{id, jobtable.Round{Value: []byte("v"), Token: strings.Repeat("T", 32)}, true},
 		&undosCall{query.UndoCursor{Job: place, Note: "a"}, query.UndoPage{
-			Undos: []query.HeldUndo{{Job: place, Undo: jobtable.Undo{
-				Name: "n", Topic: "t", Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h", Value: []byte("w")}},
-			}}},
+			Undos: []query.HeldUndo{{Job: place,
+				Name: "n", Topic: "t", Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h", Value: []byte("w")}}}},
 			Next: query.UndoCursor{Job: place, Note: "b"}, IsLast: true,
 		}},
 		&sendCall{letter: mail.Letter{ID: "id", Box: "b", Key: "k", Value: []byte("v"), Admission: mail.IsAdmitted, Start: &jobtable.StartRecord{

@@ -10,7 +10,6 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
-	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -70,7 +69,7 @@ func (w *Worker) addLeases(take *takeCall, sent time.Time, r *run) []*heldJob {
 func (t *takeCall) leaseID(job int) lease.ID {
 	r := &t.jobs[job].record
 	tp := kafka.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-	return lease.ID{Place: ledger.Place{TopicPartition: tp, Offset: r.Offset}, Number: t.number, Started: t.now}
+	return lease.ID{TopicPartition: tp, Offset: r.Offset, Number: t.number, Started: t.now}
 }
 
 // travelTime returns how much of a take's whole duration the call and its reply have spent in transit.

@@ -99,8 +99,8 @@ func (m *Mirror) Uncopied() (records int64) {
 
 func (m *Mirror) newPartition(topic string, id meta.TopicID, n int32) *Partition {
 	p := &Partition{
-		TopicPartition: kafka.TopicPartition{Topic: topic, Partition: n},
-		id:             meta.PartitionID{Topic: id, Partition: n}, store: m.store,
+		Topic: topic, Partition: n,
+		id: meta.PartitionID{Topic: id, Partition: n}, store: m.store,
 	}
 	p.mu.lastTime = kafka.NoTimestamp
 	return p

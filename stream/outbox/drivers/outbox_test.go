@@ -45,7 +45,7 @@ func TestOnceTellsJobsApart(t *testing.T) {
 func TestOnceWaitsForAnOpenTransaction(t *testing.T) {
 	w := newWorld(t, newPostgres(t))
 	for offset, commits := range []bool{true, false} {
-		d := &stream.Delivery{Record: stream.Record{Topic: topic, Offset: int64(offset)}}
+		d := &stream.Delivery{Topic: topic, Offset: int64(offset)}
 		early, late := w.begin(), w.begin()
 		kit.Must(w.box().Once(t.Context(), early, d))(t)
 		var first bool

@@ -118,7 +118,7 @@ func startAndHandle(ctx context.Context, db *sql.DB, box *outbox.Outbox, offset 
 	if err != nil {
 		return err
 	}
-	_, err = box.Once(ctx, tx, &stream.Delivery{Record: stream.Record{Offset: offset}})
+	_, err = box.Once(ctx, tx, &stream.Delivery{Offset: offset})
 	return errors.Join(err, box.Add(ctx, tx, job("next")), tx.Commit())
 }
 

@@ -51,15 +51,16 @@ func (googleSigner) SignHTTP(
 		}
 	}
 	names := slices.Sorted(maps.Keys(signed))
-	canonical := r.Method + "\n" + r.URL.EscapedPath() + "\n" + r.URL.RawQuery + "\n"
+	var canonical strings.Builder
+	canonical.WriteString(r.Method + "\n" + r.URL.EscapedPath() + "\n" + r.URL.RawQuery + "\n")
 	for _, name := range names {
-		canonical += name + ":" + signed[name] + "\n"
+		canonical.WriteString(name + ":" + signed[name] + "\n")
 	}
-	canonical += "\n" + strings.Join(names, ";") + "\n" + payloadHash
+	canonical.WriteString("\n" + strings.Join(names, ";") + "\n" + payloadHash)
 
 	const algorithm = "GOOG4-HMAC-SHA256"
 	scope := []string{instant[:len("20060102")], "auto", "storage", "goog4_request"}
-	text := fmt.Sprintf("%s\n%s\n%s\n%x", algorithm, instant, strings.Join(scope, "/"), sha256.Sum256([]byte(canonical)))
+	text := fmt.Sprintf("%s\n%s\n%s\n%x", algorithm, instant, strings.Join(scope, "/"), sha256.Sum256([]byte(canonical.String())))
 	signature := []byte("GOOG4" + key.SecretAccessKey)
 	for _, part := range append(slices.Clone(scope), text) {
 		mac := hmac.New(sha256.New, signature)

@@ -195,8 +195,7 @@ func TestSlowLoopWithFastRecordsStaysIn(t *testing.T) {
 		kit.Check(t, l.Unsubscribe())
 		kit.Check(t, l.Subscribe("a"))
 		_, err := l.Poll(t.Context(), 1)
-		var late *stream.PollTimeoutError
-		if !errors.As(err, &late) {
+		if _, ok := errors.AsType[*stream.PollTimeoutError](err); !ok {
 			t.Fatalf("error %v after a listener that hung", err)
 		}
 		kit.Eq(t, "has", len(l.Assignment()), 0)

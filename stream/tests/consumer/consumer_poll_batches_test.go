@@ -130,8 +130,7 @@ func TestBatchesYieldErrorsThatComeWhileTheyGather(t *testing.T) {
 		var got []string
 		for rs, err := range c.Batches(ctx, 10, time.Second) {
 			got = append(got, rig.Values(rs)...)
-			var p *stream.PartitionError
-			if errors.As(err, &p) {
+			if p, ok := errors.AsType[*stream.PartitionError](err); ok {
 				got = append(got, p.TopicPartition.String())
 				rig.Fill(t, eng, rig.TP("a", 0), 3, 4)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -585,9 +586,7 @@ func (h *txnHistory) end(st *txnState, commit bool) {
 	}
 	if commit {
 		for g, o := range st.offsets {
-			for p, offset := range o {
-				h.offsets[g][p] = offset
-			}
+			maps.Copy(h.offsets[g], o)
 		}
 	}
 	h.find()

@@ -25,7 +25,7 @@ func OpenQueue(_ context.Context, c store.Config) (store.Queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := &queue{table: table{DB: db}, workers: c.Callers, commit: db.Update}
+	q := &queue{DB: db, workers: c.Callers, commit: db.Update}
 	q.ready = make(chan store.Entry, store.MaxBacklog)
 	if c.Callers > 1 {
 		q.commit = db.Batch

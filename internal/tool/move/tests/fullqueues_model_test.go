@@ -32,7 +32,7 @@ func runQueueModel(t *testing.T, rounds int, connect func(*testing.T) stream.Cli
 	for seed := first; seed < first+uint64(rounds) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withPair(t, func(p *pair) {
-				m := &queueModel{model: model{pair: p, rand: rand.New(rand.NewPCG(seed, 0))}, target: p.dst, seed: seed}
+				m := &queueModel{pair: p, rand: rand.New(rand.NewPCG(seed, 0)), target: p.dst, seed: seed}
 				if connect != nil {
 					m.target = connect(p.T)
 				}

@@ -272,7 +272,7 @@ func TestRefusedStamp(t *testing.T) {
 	withPair(t, func(p *pair) {
 		p.write("a")
 		p.lose()
-		p.once("fence", func() { p.dst.producers[t0] = lastBatch{Stamp: move.Stamp{Epoch: 1, Sequence: 9}} })
+		p.once("fence", func() { p.dst.producers[t0] = lastBatch{Epoch: 1, Sequence: 9} })
 		p.copy()
 		p.dst.deliver()
 		p.requireSame(t0, 0, 0)
