@@ -237,7 +237,6 @@ func (b *balancer) level() {
 		moved = false
 		for from := range b.assigned {
 			for i, p := range slices.Backward(b.assigned[from]) {
-
 				to := b.leastLoaded(p.topic)
 				if len(b.assigned[to])+1 < len(b.assigned[from]) {
 					b.assigned[from] = slices.Delete(b.assigned[from], i, i+1)

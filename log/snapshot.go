@@ -260,7 +260,6 @@ func (l *Log) loadSnapshot(offsets []int64, end int64) (from int64, err error) {
 	from = -1
 	kept := 0
 	for _, at := range slices.Backward(offsets) {
-
 		name := fileName(l.o.Dir, at, suffixSnapshot)
 		if at <= end && from < 0 {
 			b, err := readFile(l.o.FS, name)

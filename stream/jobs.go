@@ -175,8 +175,10 @@ type Job struct {
 
 func newJob(j *query.Job) Job {
 	status := &j.Status
-	job := Job{ID: status.ID, Attempts: int(status.Attempts), LastError: status.Reason,
-		Record: Record{Topic: j.Record.Topic, Partition: j.Record.Partition, Offset: status.Offset, LeaderEpoch: -1}}
+	job := Job{
+		ID: status.ID, Attempts: int(status.Attempts), LastError: status.Reason,
+		Record: Record{Topic: j.Record.Topic, Partition: j.Record.Partition, Offset: status.Offset, LeaderEpoch: -1},
+	}
 	if j.Record.Batch != nil {
 		job.Record = ownRecord(&j.Record)
 		_, job.Headers = identity.CutOrigin(job.Headers, job.Offset)

@@ -15,12 +15,9 @@ func FuzzOnceKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, queue, step, scope string, timestamp int64, hasRow bool) {
 		parseOnceKey(queue + step + scope) // it must not panic
 
-		record := identity.Record{Timestamp: timestamp,
-			Topic:     "jobs",
-			Partition: 3}
+		record := identity.Record{Topic: "jobs", Partition: 3, Timestamp: timestamp}
 		if hasRow {
-			record = identity.Record{Row: identity.Digest(step),
-				Topic: "jobs"}
+			record = identity.Record{Topic: "jobs", Row: identity.Digest(step)}
 		}
 		stored := record
 		stored.Offset = 12

@@ -104,7 +104,6 @@ func (h mutedHandler) WithGroup(name string) slog.Handler {
 func muteEvents(ev *stream.Events, muted *atomic.Bool) {
 	all := reflect.ValueOf(ev).Elem()
 	for _, field := range all.Fields() {
-		field := field
 		if field.IsZero() {
 			continue
 		}

@@ -125,10 +125,10 @@ func (w *keyWorld) settle() {
 			line = line[1:]
 		}
 		// Calls that get their key's room together may reach a full queue in any order.
-		for i, l := range slices.Backward(line) {
-			if len(l.result) > 0 {
+		for i, call := range slices.Backward(line) {
+			if len(call.result) > 0 {
 				w.require(w.config.MaxOpenJobs > 0, "a call has overtaken another of its key")
-				kit.Check(w, <-l.result)
+				kit.Check(w, <-call.result)
 				line = slices.Delete(line, i, i+1)
 			}
 		}

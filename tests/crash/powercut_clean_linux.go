@@ -114,7 +114,7 @@ func (c *cutChild) openClean(ctx context.Context) error {
 	var line strings.Builder
 	line.WriteString("done clean bounds")
 	for _, tp := range cutCleanTPs() {
-		line.WriteString(fmt.Sprintf(" %d %d", starts[tp].Offset, ends[tp].Offset))
+		fmt.Fprintf(&line, " %d %d", starts[tp].Offset, ends[tp].Offset)
 	}
 	c.line("%s", line.String())
 	return nil

@@ -117,10 +117,7 @@ type lifeImage struct {
 }
 
 func (l *directoryLife) takeImage(keep float64, seed uint64, place string) lifeImage {
-	im := lifeImage{lifeModel: l.model(),
-		store: l.store.Clone(),
-		image: newImage(l.disk, keep, random(seed, 0), 0, place)}
-	return im
+	return lifeImage{lifeModel: l.model(), store: l.store.Clone(), image: newImage(l.disk, keep, random(seed, 0), 0, place)}
 }
 
 func (im lifeImage) check(t *testing.T, s *site) {

@@ -22,9 +22,7 @@ func TestReadmeTable(t *testing.T) {
 	tableOf := func(keys []string, entries []entry) (string, error) {
 		var rep report
 		for _, key := range keys {
-			r := result{Entries: entries,
-				Name: key}
-			rep.Results = append(rep.Results, r)
+			rep.Results = append(rep.Results, result{Name: key, Entries: entries})
 		}
 		file := filepath.Join(t.TempDir(), "results")
 		kit.Check(t, os.WriteFile(file, kit.Must(json.Marshal(rep))(t), 0o666))

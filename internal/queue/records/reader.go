@@ -21,10 +21,7 @@ type Record struct {
 
 // PlaceOnly returns a record with only a partition and an offset, to stand for a record that has left the log.
 func PlaceOnly(tp kafka.TopicPartition, offset int64) Record {
-	rec := Record{TopicPartition: tp,
-		Offset:    offset,
-		Timestamp: kafka.NoTimestamp}
-	return rec
+	return Record{TopicPartition: tp, Offset: offset, Timestamp: kafka.NoTimestamp}
 }
 
 // Log is where the batches of a partition come from.

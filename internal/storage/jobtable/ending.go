@@ -79,11 +79,13 @@ func (t *Table) EndingFrom(offset int64) (_ Ending, ok bool, _ error) {
 
 func decodeEnding(name string, v []byte) (Ending, error) {
 	r := reader{rest: v}
-	e := Ending{IsTree: r.upTo(1) == 1, SkipsUndo: r.upTo(1) == 1, Call: r.number(), Stage: EndingStage(r.upTo(int64(RunUndos))),
+	e := Ending{
+		IsTree: r.upTo(1) == 1, SkipsUndo: r.upTo(1) == 1, Call: r.number(), Stage: EndingStage(r.upTo(int64(RunUndos))),
 		ID:     r.text(MaxID),
 		Reason: r.text(math.MaxInt32),
 		Child:  r.text(math.MaxInt32),
-		End:    r.end()}
+		End:    r.end(),
+	}
 	if r.failed || len(name) != len(numberName(0)) || uint64(numberAt(name, 0)) >= maxOffset {
 		return Ending{}, corrupt("ending of a job", v)
 	}

@@ -146,9 +146,11 @@ func decodeChunk(at Entry, v []byte) (jobs []Ended, err error) {
 	r := reader{rest: v}
 	position := at
 	for len(r.rest) > 0 && !r.failed {
-		e := Ended{Offset: r.upTo(maxOffset), Followers: r.upTo(maxChunkJobs - 1), Time: -at.At, Position: position,
+		e := Ended{
+			Offset: r.upTo(maxOffset), Followers: r.upTo(maxChunkJobs - 1), Time: -at.At, Position: position,
 			Outcome:  Outcome(r.upTo(int64(outcomeCount - 1))),
-			Attempts: int32(r.upTo(math.MaxInt32))}
+			Attempts: int32(r.upTo(math.MaxInt32)),
+		}
 		if ran := r.number(); ran > 0 {
 			e.Started = e.Time - (ran - 1)
 		}

@@ -98,9 +98,9 @@ func PollUntilStable(t testing.TB, eng *stream.Engine, ms ...*GroupMember) {
 		}
 		g := GroupOf(t, eng)
 		var now strings.Builder
-		now.WriteString(fmt.Sprint(g.State, g.Generation))
+		fmt.Fprint(&now, g.State, g.Generation)
 		for _, m := range ms {
-			now.WriteString(fmt.Sprint(m.Assignment(), m.Group().Generation == g.Generation))
+			fmt.Fprint(&now, m.Assignment(), m.Group().Generation == g.Generation)
 		}
 		if now.String() == before && g.State == "Stable" {
 			return

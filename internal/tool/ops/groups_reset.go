@@ -122,8 +122,7 @@ func (r offsetResetter) apply(
 
 // noteUncommitted names the partitions in which the group has records, and still no offset after a reset of the partitions moved.
 func noteUncommitted(o Observer, b *broker.Broker, d broker.DescribedGroup, moved []*broker.Partition) {
-	after := broker.DescribedGroup{Offsets: slices.Clone(d.Offsets), // without stored members, which the reset removes
-		Group: d.Group}
+	after := broker.DescribedGroup{Group: d.Group, Offsets: slices.Clone(d.Offsets)} // without stored members, which the reset removes
 	for _, p := range moved {
 		after.Offsets = append(after.Offsets, broker.GroupOffset{Partition: p})
 	}

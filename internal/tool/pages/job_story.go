@@ -83,10 +83,12 @@ func (v *visit) newPhrase(queue string, p ops.Phrase) phrase {
 func (v *visit) newTree(queue string, from ops.Tree) tree {
 	t := tree{More: from.MoreChildren}
 	for _, child := range from.Children {
-		b := branch{Tree: v.newTree(queue, child.Tree),
+		b := branch{
+			Tree:   v.newTree(queue, child.Tree),
 			Name:   shortName(cmp.Or(child.Name, "descendant")),
 			Status: statusFor(child.Word()),
-			Error:  shortError(string(child.Error))}
+			Error:  shortError(string(child.Error)),
+		}
 		if child.Value != "" && v.site.config.Hide == nil { // see newChildRow
 			b.preview = newPreview([]byte(child.Value))
 		}

@@ -53,7 +53,7 @@ func (t *term) copiedEntry(topic string, ends []int64) string {
 	var entry strings.Builder
 	entry.WriteString(t.copiedPrefix(topic))
 	for _, end := range ends {
-		entry.WriteString(fmt.Sprint(":", end))
+		fmt.Fprint(&entry, ":", end)
 	}
 	return entry.String()
 }
