@@ -1,4 +1,4 @@
-# The steps of .ci/run -long, and their trials. They also use the functions of gate.sh.
+# The steps of .ci/run -long, and their trials. They also use the functions of the other two files.
 # shellcheck shell=bash
 
 long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journal readonly models memory partitions
@@ -6,18 +6,16 @@ long_steps=(crashes cuts kills powercuts mutations disks txncuts txnfaults journ
   fleet leaders keepers deploys upgrade streams processors links forwarders largejobs wipes handovers trickle soak databases
   command flink jitter torture services leakprofile install allsystems architectures wine packaging fuzzing)
 
-is_trial=false
-
-# step_trial runs one of these steps with its small sizes. It undoes the gate's settings, which -long does not have.
-step_trial() {
-  is_trial=true
+# trial runs one of these steps with its small sizes, for a command. It undoes the commands' settings, which -long does not have.
+trial() {
+  mode=trial
   unset CGO_ENABLED GORACE GOGC MALLOC_MMAP_THRESHOLD_ MALLOC_TRIM_THRESHOLD_
   "step_$1"
 }
 
 # size prints its first argument. In a trial it prints the second one, or else a hundredth of the first.
 size() {
-  if $is_trial; then
+  if [ "$mode" = trial ]; then
     echo "${2:-$1e-2}"
   else
     echo "$1"
@@ -27,7 +25,7 @@ size() {
 # verbose takes flags for go test, and prints what the tests log. A trial may run beside other steps, so it leaves out the
 # tests that disturb others.
 verbose() {
-  test_only -v -timeout 0 -tags alltests -skip "$(size '^$' "$machine_tests")" "$@" | grep --line-buffered -Ev '^ *=== |^ +--- PASS'
+  test_only -v -timeout 0 -skip "$(size '^$' "$machine_tests")" "$@" | grep --line-buffered -Ev '^ *=== |^ +--- PASS'
 }
 
 # long takes the directory of a package, a pattern of tests, a scale, and flags. The scale 50:0.1 means 50, and 0.1 in a trial.
@@ -54,14 +52,14 @@ step_kafkadump() { crash TestKafkaDump 1 -kafkadump; }
 step_soak() { crash TestSoak 1 -soak "${SOAK:-$(size 30m 15s)}"; }
 
 step_invariants() {
-  local flags=(-p 1 -timeout 0 -tags invariants,alltests -run . -skip "$(size '^$' "$machine_tests")")
+  local flags=(-p 1 -timeout 0 -tags invariants -skip "$(size '^$' "$machine_tests")")
   test_only "${flags[@]}" ./log ./stream ./stream/tests/... ./internal/... -long="$(size true false)"
   (cd tests && test_only "${flags[@]}" ./crash -long="$(size true false)")
 }
 
-# With -run, no slow test is skipped. The other suites in tests start the go command, or have no short form.
+# The other suites in tests start the go command, or have no plain form.
 step_jitter() {
-  local flags=(-p 6 -timeout 0 -count "$(size 10 1)" -run . -tags alltests)
+  local flags=(-p 6 -timeout 0 -count "$(size 10 1)")
   .ci/jitter "${flags[@]}" ./...
   (cd tests && ../.ci/jitter "${flags[@]}" ./crash)
 }
@@ -78,7 +76,7 @@ step_services() {
 }
 
 step_fuzzing() {
-  local dir failed=0
+  local dir failed=0 FUZZTIME=${FUZZTIME:-$(size 10m 1s)}
   for dir in $(with_fuzz_targets); do
     echo "$dir"
     (step_fuzz "$dir") || failed=1
@@ -88,7 +86,7 @@ step_fuzzing() {
 
 step_leakprofile() { test_only ./internal/base/callctx -count "$(size 100 1)"; }
 
-step_databases() { test_outbox -tags sabotage,mattn -timeout 0 -long -scale "$(size 1)"; }
+step_databases() { test_outbox -timeout 0 -long -scale "$(size 1)"; }
 
 step_command() { test_only -timeout 0 ./cmd/runnel -long -scale "$(size 1)"; }
 step_flink() { (cd bench/peers && test_only -timeout 0 . -run TestFlinkRows -flink); }
@@ -131,7 +129,7 @@ step_backups() {
   crash 'TestBackup[^U]' 25
 }
 
-# A trial runs only these scenarios of stream/cluster, since the gate runs all on one broker.
+# A trial runs only these scenarios of stream/cluster, since the command kafka runs all on one broker.
 kafka_sample='TestPolicies|TestSecureBroker|TestBrokersAreKilled|TestSendOffsets'
 
 step_brokers() {
@@ -142,7 +140,7 @@ step_brokers() {
 # release takes a version of Kafka, and flags.
 release() { long stream/cluster "$(size . "$kafka_sample")" 1 -kafka 1 -kafka.strict -kafka.version "$@"; }
 
-# queue_scenarios takes a version of Kafka. Only stream/job has scenarios that the short form leaves out. The two that are skipped
+# queue_scenarios takes a version of Kafka. Only stream/job has scenarios that the plain form leaves out. The two that are skipped
 # keep a queue under load, and each of their requests would wait for a real broker.
 queue_scenarios() {
   local run=(test_only -p 1 -count=1 -timeout 0 -run "$(size . 'TestBridge|TestJobIDs|TestAwait$|TestSkipIfOpenOnEachBackend')")
@@ -179,7 +177,7 @@ step_keepers() { long tests/fleet 'TestTakeovers|TestOpeningQueues' 1 -fleet -fl
 step_deploys() { long tests/fleet TestRollingDeploys 1:0.1 -fleet; }
 step_upgrade() { long tests/upgrade TestDeployFromTheRelease 1 -upgrade; }
 
-step_largejobs() { RUNNEL_TEST_FORM=plain verbose -run . ./stream/{job,cron} -long="$(size true false)"; }
+step_largejobs() { RUNNEL_TEST_FORM=plain verbose ./stream/{job,cron} -long="$(size true false)"; }
 step_streams() { long tests/streams . 1:0.1 -streams; }
 
 # The third round is the first that kills a broker.
@@ -246,7 +244,7 @@ step_allsystems() {
   export CGO_ENABLED=0 GOFLAGS=-trimpath
   for target in darwin/arm64 windows/amd64 linux/386; do
     echo "$target"
-    GOOS=${target%/*} GOARCH=${target#*/} go vet -tags alltests ./...
+    GOOS=${target%/*} GOARCH=${target#*/} go vet ./...
     GOOS=${target%/*} GOARCH=${target#*/} go vet -C tests ./...
   done
   GOOS=freebsd GOARCH=amd64 go vet ./internal/storage/vfs
@@ -258,16 +256,16 @@ step_allsystems() {
 
 # The log and the processors' state, on 32 bits and on arm64. The step needs an amd64 machine, which runs 386 itself.
 step_architectures() {
-  local run=(test_only -p 1 -count=1 -timeout 2h -run . ./log ./stream/state)
+  local run=(test_only -p 1 -count=1 -timeout 2h ./log ./stream/state)
   command -v qemu-aarch64 >/dev/null || .ci/apt-install qemu-user
   export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
   GOARCH=386 "${run[@]}"
   GOARCH=arm64 "${run[@]}" -exec qemu-aarch64 -skip TestReaderBesideAKilledProcess # the kernel cannot start its arm64 child
 }
 
-# The Windows build, under Wine: the short form of the storage, then the long tests on real files, and kills.
+# The Windows build, under Wine: the plain form of the storage, then the long tests on real files, and kills.
 step_wine() {
-  .ci/wine -timeout 1h -run . ./internal/storage/vfs ./index ./log ./stream ./stream/tests/engine
+  .ci/wine -timeout 1h ./internal/storage/vfs ./index ./log ./stream ./stream/tests/engine
   .ci/wine -timeout 1h ./stream/tests/engine -long -scale 0.1 -skip Finished \
     -run 'Backup|Retention|Compact|Delete[dRT]|Topic|Reopen|Close|Locked|Verify.*Healthy' | require_tests
   cd tests

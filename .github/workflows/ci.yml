@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    # Each night, the gate runs all its steps. Go and the runners also change without a commit.
+    # Go and the runners also change without a commit.
     - cron: "17 4 * * *"
   workflow_dispatch:
 
@@ -23,7 +23,7 @@ env:
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 360 # for -all; the gate has its own deadline
+    timeout-minutes: 70
     # The gate needs Debian's packages and root. Its crash tests mount file systems on loop devices, and its tests of
     # kills leave orphaned processes, which --init collects.
     container:
@@ -43,14 +43,7 @@ jobs:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - name: Install what the gate expects
-        run: .ci/apt-install btrfs-progs default-jdk-headless e2fsprogs maven npm squashfs-tools strace xfsprogs
       - run: .ci/run
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
-        env:
-          BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
-      - run: .ci/run -all
-        if: github.event_name != 'push' && github.event_name != 'pull_request'
 
   test:
     strategy:
@@ -67,7 +60,7 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
-      - run: go test -run . -tags alltests ./... # with -run, no slow test is skipped
+      - run: go test ./...
       - run: go test -C tests ./...
 
   newest-go:
@@ -80,7 +73,7 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: stable
-      - run: go test -run . -tags alltests ./... # with -run, no slow test is skipped
+      - run: go test ./...
       - run: go test -C tests ./...
 
   next-go:

@@ -19,14 +19,14 @@ const (
 
 // The README's program compiles as it stands, ends by itself, and prints what the manual says in each run.
 func TestReadmeProgram(t *testing.T) {
-	kit.LongOnly(t, "links a program")
+	kit.Slow(t)
 	r := readReadme(t)
 	wantOutputs(t, r.program, r.outputs...)
 }
 
 // The README's snippet works when it is pasted at the end of main, as it tells the reader to do.
 func TestReadmeSnippet(t *testing.T) {
-	kit.LongOnly(t, "links a program")
+	kit.Slow(t)
 	r := readReadme(t)
 	const streamImport, endOfMain = `"` + module + `/stream"`, "}\n\nfunc check("
 	imports := fmt.Sprintf("%s\n%q", streamImport, module+"/stream/job")

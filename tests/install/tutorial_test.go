@@ -20,7 +20,7 @@ func TestTutorial(t *testing.T) {
 			t.Errorf("the tutorial does not show all of %s", file)
 		}
 	}
-	kit.LongOnly(t, "links and runs a program")
+	kit.Slow(t)
 	dir := t.TempDir()
 	mailer := filepath.Join(dir, "mailer.exe")
 	run(t, root, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", mailer, "./examples/tutorial/mailer")

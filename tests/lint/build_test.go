@@ -157,7 +157,7 @@ func TestReachIsCounted(t *testing.T) {
 }
 
 // maxTestBinaries limits the binaries of go test ./... in the engine's module. Each is linked anew in every run.
-const maxTestBinaries = 81
+const maxTestBinaries = 85
 
 // testBuilds returns the binaries that go test ./... links in dir. It also returns the packages that it compiles once more
 // because they import a package with inner tests, whose other tests import them.

@@ -48,8 +48,6 @@
 //	the test binaries of go test ./...
 //	no package is compiled again for the tests of another
 //
-// Each package of each module has steps of the gate that cover it: see steps_test.go and .ci/steps/choice.sh.
-//
 // The modules below stream, which users install, import only stream and the packages below it, test files apart.
 // Otherwise directories with a go.mod of their own are not read. Nor are testdata, and those whose name starts with a dot
 // or an underscore.

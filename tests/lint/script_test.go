@@ -49,7 +49,7 @@ func TestScriptNamesExistingTests(t *testing.T) {
 		}
 		return err
 	}))
-	for _, name := range []string{"gate.sh", "long.sh"} {
+	for _, name := range []string{"go.sh", "systems.sh", "long.sh"} {
 		script := kit.Must(os.ReadFile(filepath.Join(repo.Root, ".ci", "steps", name)))(t)
 		kit.Eq(t, "stale names in "+name, staleNames(string(script), tests), nil)
 	}

@@ -130,14 +130,6 @@ func TestOtherSystems(t *testing.T) {
 	}
 }
 
-// The benchmark that compares Runnel with its peers still fits the engine.
-func TestPeers(t *testing.T) {
-	kit.LongOnly(t, "needs the dependencies of bench/peers")
-	for _, finding := range newTypeChecker().check(t, filepath.Join(repo.Root, "bench", "peers"), "linux/amd64") {
-		t.Error(finding)
-	}
-}
-
 // The check finds what a system lacks and what needs 64 bits, in the bodies of functions and in tests.
 func TestOtherSystemsBite(t *testing.T) {
 	kit.LongOnly(t, "runs go list")

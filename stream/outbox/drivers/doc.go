@@ -4,5 +4,5 @@
 //	go test . -postgres /usr/lib/postgresql/15/bin    also PostgreSQL, which the tests start on loopback and stop
 //	go test . -postgres … -pgpool /usr/sbin/pgpool     also behind Pgpool-II
 //
-// The tests run on Linux. The step outbox of .ci/run fetches PostgreSQL, and runs both.
+// The tests run on Linux. .ci/run postgres fetches PostgreSQL, and runs both.
 package drivers
