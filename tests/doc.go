@@ -4,7 +4,7 @@
 //	crash       crashes, power cuts, failing disks and damaged files, checked against models; directories of earlier releases
 //	costs       what a day costs each feature in writes, syncs and traffic, at rest and with a trickle of work
 //	fleet       workers as real processes, which are killed and frozen
-//	upgrade     a deploy from the last release to the checkout, with real processes
+//	upgrade     a deploy from release 8 to the checkout, with real processes
 //	processors  stream/state in real processes, which are killed and frozen, and on a real broker
 //	streams     its windows beside those of Kafka Streams
 //	install     the README's commands, the tutorial, and the manual's examples and links
