@@ -91,7 +91,7 @@
 //
 // # How to run it
 //
-//	go test -C tests ./crash                                           short
+//	go test -C tests ./crash                                           plain
 //	go test -C tests -timeout 0 ./crash -long                          long
 //	.ci/run sabotage                                                   injected bugs are detected
 //	.ci/run -long                                                      much longer, with the soak
