@@ -1,9 +1,9 @@
 # The steps that need only the go command and the machine: the gate, race, long, fuzz and sabotage.
 # shellcheck shell=bash
 
-# test_only is go test without its own run of vet, which would analyse all dependencies again for each kind of build.
-# It fails if a pattern selects no test of a package. Beside two other steps, a sound test can exceed the usual timeout of 10 minutes.
-test_only() { go test -vet=off -timeout 40m "$@" | require_tests; }
+# test_only is go test that fails if a pattern selects no test of a package. Beside another step, a sound test can exceed the usual
+# timeout of 10 minutes.
+test_only() { go test -timeout 40m "$@" | require_tests; }
 
 require_tests() {
   local line status=0
