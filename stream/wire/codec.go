@@ -47,8 +47,8 @@ func decodeRequest(req kmsg.Request, version int16, body []byte) error {
 func countEntries(v reflect.Value) (n int) {
 	switch {
 	case v.Kind() == reflect.Struct:
-		for _, field := range v.Fields() {
-			n += countEntries(field)
+		for i := range v.NumField() { // v.Fields, which go fix suggests, allocates for each field
+			n += countEntries(v.Field(i))
 		}
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
 		for i := range v.Len() {
