@@ -258,7 +258,7 @@ step_allsystems() {
 step_architectures() {
   local run=(test_only -p 1 -count=1 -timeout 2h ./log ./stream/state)
   command -v qemu-aarch64 >/dev/null || .ci/apt-install qemu-user
-  export CGO_ENABLED=0 GOFLAGS=-trimpath # as in the step allsystems, so that the two share builds
+  export CGO_ENABLED=0 GOFLAGS='-trimpath -vet=off' # as in the step allsystems, so that the two share builds
   GOARCH=386 "${run[@]}"
   GOARCH=arm64 "${run[@]}" -exec qemu-aarch64 -skip TestReaderBesideAKilledProcess # the kernel cannot start its arm64 child
 }

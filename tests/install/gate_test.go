@@ -67,9 +67,10 @@ func TestCommandsTakePackages(t *testing.T) {
 	for args, words := range map[string]string{
 		"race ./log ./lo/...": "nothing to run in ./lo/...",
 		"kafka ./log":         "nothing to run in ./log",
-		"race log":            "no command or step 'log'",
-		"race stream/job":     "./stream/job",
-		"soak":                "no command or step 'soak'",
+		"kafka race ./log":    "kafka has nothing to run in ./log",
+		"race log":            "log is no command",
+		"-long race":          "race is no step of -long",
+		"soak":                "soak is no command",
 		"./log":               "name a command",
 	} {
 		project{t, root}.wantRefusal(words, strings.Fields(".ci/run -l "+args)...)

@@ -1,4 +1,4 @@
-# For promtool test rules, which the gate's step alerts runs. Each rule meets a restart, a new instance and healthy
+# For promtool test rules, which .ci/run promtool runs. Each rule meets a restart, a new instance and healthy
 # cases, as series with one sample a minute. A test counts the minutes for which the alert fires for each instance, so an
 # alert that is late or interrupted fails it, as does one for an instance that is not listed.
 rule_files: [../../../docs/operating/alerts.yml]

@@ -1,4 +1,4 @@
-# For promtool test rules, which the gate's step alerts runs. Each alert has its labels and its text.
+# For promtool test rules, which .ci/run promtool runs. Each alert has its labels and its text.
 rule_files: [../../../docs/operating/alerts.yml]
 tests:
   - interval: 1m

@@ -15,7 +15,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The rows of Kafka clients run and pass the verifier. The gate runs this test, which needs none of the large peers.
+// The rows of Kafka clients run and pass the verifier.
 func TestClientRows(t *testing.T) {
 	for _, key := range versus.TriedRows {
 		system := versus.System{Suite: catalog.Clients, Open: OpenInMemory}
