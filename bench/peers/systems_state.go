@@ -24,7 +24,7 @@ var stateSystems = []versus.System{
 	},
 	{
 		Name: versus.FlinkOnRocksDB, Suite: catalog.State, Only: flink.Takes, Host: flink.Host{},
-		How: "Version 2.4.0 in one JVM that has warmed up, with the DataStream API, a parallelism of 1, object reuse and no Kryo. " +
+		How: "Version 2.3.0 in one JVM that has warmed up, with the DataStream API, a parallelism of 1, object reuse and no Kryo. " +
 			"It takes an incremental, exactly-once checkpoint each second. RocksDB has 512 MiB and Bloom filters. The events are JSON " +
 			"in memory, and the results go to a file without a transaction. The CPU time leaves out the JIT compiler.",
 	},

@@ -8,13 +8,13 @@
   <packaging>pom</packaging>
   <dependencies>
     <dependency>
-      <groupId>org.apache.flink</groupId><artifactId>flink-clients</artifactId><version>2.3.1</version>
+      <groupId>org.apache.flink</groupId><artifactId>flink-clients</artifactId><version>2.3.0</version>
     </dependency>
     <dependency>
-      <groupId>org.apache.flink</groupId><artifactId>flink-streaming-java</artifactId><version>2.3.1</version>
+      <groupId>org.apache.flink</groupId><artifactId>flink-streaming-java</artifactId><version>2.3.0</version>
     </dependency>
     <dependency>
-      <groupId>org.apache.flink</groupId><artifactId>flink-connector-base</artifactId><version>2.3.1</version>
+      <groupId>org.apache.flink</groupId><artifactId>flink-connector-base</artifactId><version>2.3.0</version>
     </dependency>
     <dependency>
       <groupId>org.apache.flink</groupId><artifactId>flink-connector-kafka</artifactId><version>5.1.0-2.3</version>
