@@ -42,6 +42,7 @@ type producer struct {
 
 	partitionWarning client.PartitionWarning
 	bounds           bound.Caller
+	unplaced         unplacedSequences
 
 	txn            atomic.Pointer[transaction] // the open transaction, or nil
 	closed         atomic.Bool

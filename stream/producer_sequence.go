@@ -52,6 +52,7 @@ func (p *producer) unblockSequences(pp *partitionProducer) (int64, error) {
 	}
 	defer p.endAppend(pp)
 	pp.mu.missed = nil
+	p.unplaced.forget(pp.p.TopicPartition())
 	return pp.mu.state.LastSequence(), nil
 }
 

@@ -49,6 +49,7 @@ func (p *producer) partitionFor(ctx context.Context, r *Record, call *bound.Scop
 	if topic == nil || topic.t.Name() != r.Topic || topic.t.Deleted() {
 		var err error
 		if topic, err = p.topicFor(r.Topic); err != nil {
+			p.markTopicMissing(r, err)
 			return nil, err
 		}
 		p.lastTopic.Store(topic)
@@ -69,7 +70,9 @@ func (p *producer) partitionFor(ctx context.Context, r *Record, call *bound.Scop
 		n = p.c.Partitioner.Partition(r, len(pps))
 	}
 	if n < 0 || int(n) >= len(pps) {
-		return nil, fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(pps))
+		err := fmt.Errorf("%w: %s-%d, the topic has %d partitions", kafka.ErrUnknownTopic, r.Topic, n, len(pps))
+		p.markUnplaced(r, n, err)
+		return nil, err
 	}
 	if client.IgnoresPartition(r.Partition, n) {
 		p.warnOfIgnoredPartition(r, n)
@@ -78,6 +81,11 @@ func (p *producer) partitionFor(ctx context.Context, r *Record, call *bound.Scop
 	pp := pps[n].Load()
 	if pp == nil {
 		pp = p.usePartition(topic, n)
+	}
+	if r.Sequence > 0 && p.unplaced.hasAny.Load() {
+		if err := p.checkUnplaced(pp, r); err != nil {
+			return nil, err
+		}
 	}
 	if gates := pp.p.Gates(); gates != nil && !p.usesReserve(gates, pp, r, call) {
 		var err error

@@ -616,3 +616,40 @@ func TestLostRecordOfAnEarlierInstance(t *testing.T) {
 		kit.Check(t, send(p, 1))
 	})
 }
+
+// A record that fails because its topic or its partition is missing is not overtaken once they exist. After a restart it would be
+// dropped as a duplicate. Sending it again or LastSequence lets the later ones pass (C1).
+func TestNoSequenceOvertakesOneWithoutAPartition(t *testing.T) {
+	for name, partitioner := range map[string]stream.Partitioner{"by key": nil, "manual": stream.ManualPartitioner()} {
+		for _, produce := range rig.Verbs {
+			eng := rig.OpenMemory(t)
+			p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n", Partitioner: partitioner})
+			send := func(topic string, partition int32, sequence int64) error {
+				_, err := produce(p, t.Context(), &stream.Record{Topic: topic, Partition: partition, Sequence: sequence})
+				return err
+			}
+			for _, topic := range []string{"resent", "given-up"} {
+				kit.Is(t, send(topic, 0, 1), stream.ErrUnknownTopic)
+				rig.Create(t, eng, topic, 1)
+				kit.Is(t, send(topic, 0, 2), stream.ErrUnknownTopic)
+			}
+			kit.Check(t, send("resent", 0, 1))
+			kit.Is(t, send("resent", 0, 3), stream.ErrUnknownTopic)
+			kit.Check(t, send("resent", 0, 2))
+			kit.Check(t, send("resent", 0, 3))
+			kit.Eq(t, name+": records", rig.EndOf(t, eng, rig.TP("resent", 0)), 3)
+
+			kit.Eq(t, name+": last", rig.LastSequence(t, p, rig.TP("given-up", 0)), 0)
+			kit.Check(t, send("given-up", 0, 3))
+
+			if partitioner != nil {
+				kit.Is(t, send("resent", 1, 4), stream.ErrUnknownTopic)
+				kit.Check(t, send("resent", 0, 5)) // another partition is not held up
+				kit.Check(t, eng.Admin().AddPartitions(t.Context(), "resent", 2))
+				kit.Is(t, send("resent", 1, 6), stream.ErrUnknownTopic)
+				kit.Check(t, send("resent", 1, 4))
+				kit.Check(t, send("resent", 1, 6))
+			}
+		}
+	}
+}
