@@ -72,10 +72,7 @@ const maxMissed = 1 << 16
 // record notes the outcome of a record that has a sequence. A record that can never be written leaves a gap and blocks
 // nothing.
 func (m *missedSequences) record(sequence int64, err error) {
-	switch {
-	case sequence == 0 || errors.Is(err, kafka.ErrRecordTooLarge) || errors.Is(err, kafka.ErrInvalidRecord):
-		return
-	case err == nil && len(*m) == 0:
+	if sequence == 0 || (err == nil && len(*m) == 0) {
 		return
 	}
 	i, found := slices.BinarySearchFunc(*m, sequence, func(a missedSequence, s int64) int {
@@ -86,6 +83,10 @@ func (m *missedSequences) record(sequence int64, err error) {
 		*m = slices.Delete(*m, 0, i+1)
 	case err == nil:
 		*m = slices.Delete(*m, 0, i)
+	case errors.Is(err, kafka.ErrRecordTooLarge) || errors.Is(err, kafka.ErrInvalidRecord):
+		if found {
+			*m = slices.Delete(*m, i, i+1)
+		}
 	case !found && len(*m) < maxMissed:
 		*m = slices.Insert(*m, i, missedSequence{sequence, err})
 	}

@@ -42,19 +42,21 @@ func (p *producer) markUnplaced(r *Record, n int32, err error) {
 	u.set(tp, missed)
 }
 
-// checkUnplaced fails r if it would overtake such a record in the partition that it has got. If r is that record, it takes its place.
+// checkUnplaced fails r if it would overtake such a record in the partition that it has got. If r is such a record, that partition
+// lists it from now on, until it is written.
 func (p *producer) checkUnplaced(pp *partitionProducer, r *Record) error {
-	err := p.unplaced.pass(pp.p.TopicPartition(), r.Sequence)
+	pp.mu.Lock()
+	defer pp.mu.Unlock()
+	err := p.unplaced.moveTo(&pp.mu.missed, pp.p.TopicPartition(), r.Sequence)
 	if err != nil {
-		pp.mu.Lock()
-		defer pp.mu.Unlock()
 		p.accumulatorFor(pp)
 		p.markMissed(pp, r, err)
 	}
 	return err
 }
 
-func (u *unplacedSequences) pass(tp TopicPartition, sequence int64) error {
+// moveTo moves a sequence to the list of its partition, or returns an error if a lower one is still listed here.
+func (u *unplacedSequences) moveTo(ofPartition *missedSequences, tp TopicPartition, sequence int64) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, tp := range placesOf(tp) {
@@ -62,8 +64,10 @@ func (u *unplacedSequences) pass(tp TopicPartition, sequence int64) error {
 		if err := missed.checkOrder(sequence, 0); err != nil {
 			return err
 		}
-		missed.record(sequence, nil)
-		u.set(tp, missed)
+		if len(missed) > 0 && missed[0].sequence == sequence {
+			ofPartition.record(sequence, missed[0].err)
+			u.set(tp, missed[1:])
+		}
 	}
 	return nil
 }

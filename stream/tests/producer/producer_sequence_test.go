@@ -653,3 +653,21 @@ func TestNoSequenceOvertakesOneWithoutAPartition(t *testing.T) {
 		}
 	}
 }
+
+// A record that has failed behind another, and then proves too large, blocks no later one (C1).
+func TestMissedRecordThatCannotBeWrittenBlocksNothing(t *testing.T) {
+	for _, produce := range rig.Verbs {
+		eng := rig.OpenMemory(t)
+		p := rig.NewProducer(t, eng, stream.ProducerConfig{Name: "n"})
+		send := func(sequence int64, size int) error {
+			_, err := produce(p, t.Context(), &stream.Record{Topic: "a", Value: make([]byte, size), Sequence: sequence})
+			return err
+		}
+		kit.Is(t, send(1, 1), stream.ErrUnknownTopic)
+		rig.Create(t, eng, "a", 1)
+		kit.Is(t, send(2, 2<<20), stream.ErrUnknownTopic)
+		kit.Check(t, send(1, 1))
+		kit.Is(t, send(2, 2<<20), stream.ErrRecordTooLarge)
+		kit.Check(t, send(3, 1))
+	}
+}
