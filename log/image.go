@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"sync"
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/index"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
@@ -51,18 +51,18 @@ type Image struct {
 // Pin returns a new Image, and keeps the log from removing or replacing segments until Unpin. A log may have several images at once.
 // Pin has to wait while segments are being removed or replaced. If wait is false, it returns nil instead of waiting.
 func (l *Log) Pin(wait bool) *Image {
-	lock := func(mu *sync.Mutex) bool {
+	lock := func(mu chans.Mutex) bool {
 		if !wait {
 			return mu.TryLock()
 		}
 		mu.Lock()
 		return true
 	}
-	if !lock(&l.pinsMu) {
+	if !lock(l.pinsMu) {
 		return nil
 	}
 	defer l.pinsMu.Unlock()
-	if l.pins.Load() == 0 && !lock(&l.segmentsMu) {
+	if l.pins.Load() == 0 && !lock(l.segmentsMu) {
 		return nil
 	}
 	l.pins.Add(1)

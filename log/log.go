@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/index"
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/journal"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -196,10 +197,10 @@ type Log struct {
 	gcWatermark atomic.Int64 // see GCWatermark
 	removing    atomic.Bool  // see AwaitRemoval
 	// segmentsMu is held while segments are taken out or swapped; taken before mu.
-	segmentsMu sync.Mutex
+	segmentsMu chans.Mutex
 	// pins counts the Images, which hold segmentsMu together. pinsMu is held to change it; taken before segmentsMu.
 	pins    atomic.Int32
-	pinsMu  sync.Mutex
+	pinsMu  chans.Mutex
 	skips   atomic.Pointer[[]Range]
 	failure atomic.Pointer[failure]
 	// syncFailed is set by any failed sync, even if the log had failed before.
@@ -384,4 +385,8 @@ func (l *Log) Abandon() {
 	l.mu.closed = true
 	l.closing.Store(true)
 	l.segments.Load().each((*segment).drop)
+}
+
+func newLog(o Options) *Log {
+	return &Log{o: o, segmentsMu: make(chans.Mutex, 1), pinsMu: make(chans.Mutex, 1)}
 }

@@ -103,7 +103,7 @@ type Indexer struct {
 
 // NewIndexer returns an Indexer for a log. Of o, it uses TopicID, TopicPartition and IndexInterval.
 func NewIndexer(o Options) *Indexer {
-	l := &Log{o: o}
+	l := newLog(o)
 	l.Configure(o.Settings)
 	l.mu.producers = producers{}
 	return &Indexer{l: l}

@@ -18,7 +18,7 @@ import (
 // of a dirty log; ctx's; those of the file system.
 func RebuildCheckpoints(ctx context.Context, o Options, pointLost bool) (logStart, point int64, err error) {
 	o.ReadOnly = true
-	l := &Log{o: o}
+	l := newLog(o)
 	c, err := l.list()
 	if errors.Is(err, ErrStray) {
 		err = nil // the files are another topic's

@@ -27,7 +27,7 @@ func Open(o Options) (*Log, error) {
 	if o.Counts == nil {
 		o.Counts = new(Counts)
 	}
-	l := &Log{o: o}
+	l := newLog(o)
 	if o.Files != nil {
 		l.o.FS = retryWhenOutOfFiles{o.FS, o.Files}
 	}

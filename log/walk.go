@@ -15,10 +15,11 @@ type walker struct {
 	f     vfs.File
 	limit int64 // no batch reaches beyond; bytes below never change
 
-	win    []byte // bytes of the file from at on
-	at     int64
-	buf    []byte
-	copied bool // the last window was read into buf: ask for more at a time
+	win        []byte // bytes of the file from at on
+	at         int64
+	buf        []byte
+	copied     bool // ask for more at a time, since windows are read into buf
+	isInBuffer bool // win is a part of buf
 
 	prefetched int64 // see Cursor.Prefetch
 	kept       int64 // the bytes from here up to the window have been passed, and not released
@@ -47,7 +48,8 @@ func (w *walker) releaseBehind(pos, end int64) {
 
 // bytes returns n bytes at pos, all below limit.
 func (w *walker) bytes(pos, n int64) ([]byte, error) {
-	if off := pos - w.at; off >= 0 && off+n <= int64(len(w.win)) {
+	// A mapped window is taken again each time, since its pages may have left the memory while the reader paused.
+	if off := pos - w.at; w.isInBuffer && off >= 0 && off+n <= int64(len(w.win)) {
 		return w.win[off : off+n : off+n], nil
 	}
 	want := n
@@ -62,7 +64,8 @@ func (w *walker) bytes(pos, n int64) ([]byte, error) {
 		w.win = nil // it may alias buf, which was overwritten
 		return nil, err
 	}
-	w.copied = len(p) > 0 && len(w.buf) > 0 && &p[0] == &w.buf[0]
+	w.isInBuffer = len(p) > 0 && len(w.buf) > 0 && &p[0] == &w.buf[0]
+	w.copied = w.isInBuffer
 	w.releaseBehind(pos, pos+int64(len(p)))
 	w.win, w.at = p, pos
 	return p[:n:n], nil

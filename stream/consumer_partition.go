@@ -218,6 +218,9 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 		c.armBufferTimer()
 	}
 	dst := c.makeRoom(buf, max(unread, 1)) // a position beyond the end needs a read too, so that the cursor reports it
+	if pc.batch != nil && !pc.copied {     // an earlier poll has left a part of it
+		pc.cur.Reload(len(pc.batch) - pc.it.Pos())
+	}
 	inRuns := false
 	for n < len(dst) && (*room > 0 || (first && n == 0)) {
 		if pc.batch == nil {

@@ -5,6 +5,7 @@
 //	tick         a ticker that is safe in virtual time
 //	wheel        a hierarchical timing wheel
 //	gather       the wait for further callers before a sync, which logs, the journal and queues share
+//	diskwatch    notices a stalled disk, and keeps timeouts and calls from suffering for it
 //	gauge        sizes requests and transactions for the speed of a link
 //	clockguard   notices a jump of the wall clock, for retention, queues and the outbox
 //	callctx      a context for each call, which can be ended by itself, and costs nothing once it is unused

@@ -22,6 +22,10 @@ import (
 const Many = 8
 
 const (
+	// maxSyncTime caps Callers.SyncTime. Callers come back within it however slow the disk is, and a stall of the disk must not be
+	// followed by a wait of twice its length.
+	maxSyncTime = 5 * time.Millisecond
+
 	// maxIdleYields is the number of yields without a new caller after which the leader gives up, or sleeps for a slow caller.
 	// Each yield wakes a thread, which on a busy machine costs more than the caller's own work.
 	maxIdleYields = 64
@@ -37,7 +41,7 @@ const (
 type Callers struct {
 	Expected int           // how many are likely to come
 	Arrived  func() int    // how many have come so far
-	SyncTime time.Duration // of the last sync; a sleep, and the yields, each take at most twice as long
+	SyncTime time.Duration // of the last sync; a sleep, and the yields, each take at most twice as long, or 10 ms
 
 	// Slow reports whether a caller that takes longer than the others is known to be on its way. It may be nil. A caller that
 	// makes it false calls Wake.
@@ -92,6 +96,7 @@ func (w *Waiter) Wake() { chans.Signal(w.wake) }
 
 // Wait returns when the callers have arrived, or when it no longer pays to wait for them.
 func (w *Waiter) Wait(c Callers) {
+	c.SyncTime = min(c.SyncTime, maxSyncTime)
 	if w.forPending.allowsSleep() && c.Pending != nil && c.Expected >= Many && c.SyncTime > 0 {
 		timedOut := w.sleepWhile(c.Pending, max(2*c.SyncTime, c.MinSleepLimit))
 		w.forPending.noteSleep(timedOut && c.MayStayAway)

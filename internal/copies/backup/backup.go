@@ -61,6 +61,9 @@ func Run(ctx context.Context, o Options, src Source) (Info, error) {
 	j.dst = destination{datadir.Dir{FS: o.FS, Path: o.Dir}}
 	if o.FS == nil {
 		j.dst.FS = src.WritableFS
+		if vfs.IsDisk(j.dst.FS) { // it may be another disk, whose stalls and progress say nothing about the engine's
+			j.dst.FS = vfs.NewDisk()
+		}
 	}
 	err := j.run()
 	return j.info, err

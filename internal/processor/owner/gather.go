@@ -56,7 +56,7 @@ func (c *callers) noteOutcome() {
 func (c *callers) gather() {
 	expected := c.expected.Load()
 	c.waiter.Wait(gather.Callers{
-		Expected: int(expected), Arrived: func() int { return int(c.arrived.Load()) }, SyncTime: min(c.commitTime, MaxBatchAge),
+		Expected: int(expected), Arrived: func() int { return int(c.arrived.Load()) }, SyncTime: c.commitTime,
 		Pending: func() bool { return c.arrived.Load() < expected }, MayStayAway: true,
 	})
 }

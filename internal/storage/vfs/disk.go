@@ -11,18 +11,21 @@ import (
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 )
 
 // disk is this machine's file system.
 type disk struct {
-	ahead    faultAhead
+	watch    diskwatch.Watch
 	resident residentPages
+
+	populate       func([]byte) error // tests replace it
+	cannotPopulate atomic.Bool        // the system lacks that call, or refuses it
 
 	maps      share // mappings that exist
 	addresses share // their bytes
 	maxMaps   int64 // how many there may be without other engines
-
-	writers atomic.Int64 // open files that may be written through a mapping
 
 	heritages sync.Map // the directory of a store that has been locked → its heritage, unless that is the zero value
 
@@ -31,8 +34,7 @@ type disk struct {
 	mounts sync.Map // the kernel's number of a mount → mountID
 }
 
-// NewDisk returns this machine's file system. For use in a testing/synctest bubble, call it inside the bubble: its
-// helper goroutine belongs there.
+// NewDisk returns this machine's file system. Each result has its own Watch, so use one for each directory that may be on another disk.
 func NewDisk() FS { return newDisk() }
 
 // IsDisk reports whether fsys came from NewDisk.
@@ -42,24 +44,19 @@ func IsDisk(fsys FS) bool {
 }
 
 func newDisk() *disk {
-	d := &disk{maxMaps: mapBudget()}
+	d := &disk{maxMaps: mapBudget(), populate: populate}
 	d.maps.all, d.addresses.all = &process.maps, &process.addresses
-	d.ahead.init()
 	d.resident.init()
 	return d
 }
 
 func (d *disk) Create(name string, limit int64) (File, error) {
+	defer d.watch.Begin().End()
 	osf, err := d.createFile(name, os.O_EXCL)
 	if err != nil {
 		return nil, err
 	}
-	f := d.newFile(osf, name, limit, true)
-	if f.mapWrites && !d.hasManyWriters() {
-		f.mapWriter(0)
-	}
-	f.written = mapAfter // otherwise the first write that can use a mapping creates it
-	return f, nil
+	return d.newFile(osf, name, 0, limit, true), nil
 }
 
 func (d *disk) Open(name string, limit int64) (File, error) { return d.open(name, limit, true) }
@@ -70,6 +67,7 @@ func (d *disk) OpenRead(name string) (File, error) { return d.open(name, 0, fals
 func openFile(name string, flag int) (*os.File, error) { return openFileWithMode(name, flag, 0) }
 
 func (d *disk) open(name string, limit int64, write bool) (File, error) {
+	defer d.watch.Begin().End()
 	flag := os.O_RDONLY
 	if write {
 		flag = os.O_RDWR
@@ -89,21 +87,23 @@ func (d *disk) open(name string, limit int64, write bool) (File, error) {
 	if limit > 0 || !write {
 		limit = max(limit, st.Size())
 	}
-	f := d.newFile(osf, name, limit, write)
-	f.size.Store(st.Size())
-	f.reserved, f.pace.blank = st.Size(), st.Size()
-	return f, nil
+	return d.newFile(osf, name, st.Size(), limit, write), nil
 }
 
 func (d *disk) Remove(name string) error {
+	defer d.watch.Begin().End()
 	return whileBusy(func() error { return os.Remove(name) })
 }
 
 func (d *disk) Rename(oldname, newname string) error {
+	defer d.watch.Begin().End()
 	return spaceError(whileBusy(func() error { return os.Rename(oldname, newname) }))
 }
 
-func (d *disk) SetModTime(name string, t time.Time) error { return spaceError(os.Chtimes(name, t, t)) }
+func (d *disk) SetModTime(name string, t time.Time) error {
+	defer d.watch.Begin().End()
+	return spaceError(os.Chtimes(name, t, t))
+}
 
 func (d *disk) Stat(name string) (Info, error) {
 	st, err := os.Stat(name)
@@ -165,10 +165,9 @@ func (d *disk) Free(dir string) (free, total int64, err error) {
 	return int64(u.AvailBytes), int64(u.TotalBytes), nil
 }
 
-func (d *disk) Close() error {
-	d.ahead.stop()
-	return nil
-}
+func (d *disk) Watch() *diskwatch.Watch { return &d.watch }
+
+func (d *disk) Close() error { return nil }
 
 // spaceError makes errors of a full disk match ErrNoSpace.
 func spaceError(err error) error {

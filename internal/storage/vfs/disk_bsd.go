@@ -8,7 +8,7 @@ import (
 	"runtime"
 )
 
-// mayMap reports whether a file may be mapped. Nothing is mapped on OpenBSD, where mappings are separate from the page cache.
-func mayMap(*os.File) (read, write bool) { return is64 && runtime.GOOS != "openbsd", false }
+// fileSystemOf allows mappings, except on OpenBSD, where they are separate from the page cache.
+func fileSystemOf(*os.File) fileSystem { return fileSystem{mayMap: is64 && runtime.GOOS != "openbsd"} }
 
 func allocate(*os.File, int64, int64) error { return errors.ErrUnsupported }

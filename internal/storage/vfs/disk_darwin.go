@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func mayMap(*os.File) (read, write bool) { return is64, false }
+func fileSystemOf(*os.File) fileSystem { return fileSystem{mayMap: is64} }
 
 // allocate preallocates space, contiguous if possible, and then sets the file's size, which F_PREALLOCATE does not do. Without
 // F_ALLOCATEALL, the call may succeed with less than was asked for.

@@ -11,7 +11,7 @@ import (
 // readers of a segment could keep its writer waiting for minutes. Nothing here uses the position, so these calls go to the
 // system directly.
 
-func (f *diskFile) ReadAt(p []byte, off int64) (int, error) {
+func (f *diskFile) readPlain(p []byte, off int64) (int, error) {
 	return f.transfer("read", p, off, io.EOF)
 }
 

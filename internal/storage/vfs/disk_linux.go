@@ -1,40 +1,42 @@
 package vfs
 
 import (
+	"errors"
+	"fmt"
 	"os"
-	"syscall"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
 
-const canPopulate = is64
-
-// mayMap reports whether f's file system is safe to map. A writer needs an allocated block to stay allocated when it is
-// overwritten, which copy-on-write file systems do not promise. Unknown, network and FUSE file systems use pread and pwrite. An
-// overlay does not reveal the file system under it: see retryStore.
-func mayMap(f *os.File) (read, write bool) {
-	if !is64 {
-		return false, false
-	}
+// fileSystemOf describes f's file system. Unknown, network and FUSE file systems are not mapped. An overlay does not reveal the file
+// system under it, and is taken for ext4.
+func fileSystemOf(f *os.File) fileSystem {
 	var st unix.Statfs_t
-	for {
-		err := unix.Fstatfs(int(f.Fd()), &st)
-		if err == unix.EINTR {
-			continue
-		}
-		if err != nil {
-			return false, false
-		}
-		break
+	if !is64 || ignoringEINTR(func() error { return unix.Fstatfs(int(f.Fd()), &st) }) != nil {
+		return fileSystem{}
 	}
 	switch int64(st.Type) {
-	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC:
-		return true, true
+	case unix.EXT4_SUPER_MAGIC, unix.OVERLAYFS_SUPER_MAGIC:
+		return fileSystem{mayMap: true, inPlace: true, hasLargeFolios: kernelVersion() >= 6_016}
+	case unix.XFS_SUPER_MAGIC:
+		return fileSystem{mayMap: true, inPlace: true, hasLargeFolios: kernelVersion() >= 6_006}
+	case unix.TMPFS_MAGIC:
+		return fileSystem{mayMap: true, inPlace: true}
 	case unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC:
-		return true, false
+		return fileSystem{mayMap: true}
 	}
-	return false, false
+	return fileSystem{}
 }
+
+// kernelVersion returns 6_016 for Linux 6.16, and 0 if the kernel does not tell.
+var kernelVersion = sync.OnceValue(func() int {
+	var name unix.Utsname
+	var major, minor int
+	_ = unix.Uname(&name)
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &major, &minor)
+	return 1000*major + minor
+})
 
 func allocate(f *os.File, from, to int64) error {
 	return ignoringEINTR(func() error { return unix.Fallocate(int(f.Fd()), 0, from, to-from) })
@@ -47,12 +49,10 @@ func datasync(f *os.File) error {
 // dropCache drops the file's clean pages from off on from the page cache. It first removes the pages from the mappings, because
 // the kernel keeps mapped pages. With a shared mapping of a file this loses nothing: the next access brings the page back, from
 // the disk if it has left the cache.
-func dropCache(f *os.File, off int64, maps ...*mapping) error {
-	for _, m := range maps {
-		for ; m != nil; m = m.outgrown {
-			if err := dropPages(m.data); err != nil {
-				return pathError("madvise", f.Name(), err)
-			}
+func dropCache(f *os.File, off int64, m *mapping) error {
+	for ; m != nil; m = m.outgrown {
+		if err := dropPages(m.data); err != nil {
+			return pathError("madvise", f.Name(), err)
 		}
 	}
 	// The kernel keeps a folio that is only partly in the range. The largest is a huge page: one page of 8-byte entries.
@@ -65,16 +65,38 @@ func dropCache(f *os.File, off int64, maps ...*mapping) error {
 	return nil
 }
 
-// populate makes the pages of b present and writable. If a page is not available, it returns an error, where a store would get a
-// signal.
-func populate(b []byte) error { return unix.Madvise(b, unix.MADV_POPULATE_WRITE) }
+// populate reads the pages of b and puts them into their mapping. If a page is not available, it returns an error, where touching it would
+// raise a signal. Kernels before 5.14 lack the call.
+func populate(b []byte) error {
+	return unsupportedIfRefused(ignoringEINTR(func() error { return unix.Madvise(b, unix.MADV_POPULATE_READ) }))
+}
 
-// unpopulate takes the pages of b out of the mapping; what was stored in them stays in the page cache. Failing costs
-// only time.
-func unpopulate(b []byte) { _ = dropPages(b) }
+// requestRead starts to read n bytes into the page cache. Failing costs only time.
+func requestRead(f *os.File, off, n int64) {
+	// The kernel cuts a request to the device's limit, which is at least this.
+	const leastRequest = 128 << 10
+	for done := int64(0); done < n; done += leastRequest {
+		_ = unix.Fadvise(int(f.Fd()), off+done, n-done, unix.FADV_WILLNEED)
+	}
+}
 
-// isNoPopulate reports whether an error of populate comes from a kernel before 5.14, which lacks the call.
-func isNoPopulate(err error) bool { return err == syscall.EINVAL }
+// writeBack starts to write 2n bytes at off to the disk, and waits for the first n.
+func writeBack(f *os.File, off, n int64) error {
+	return unsupportedIfRefused(ignoringEINTR(func() error {
+		if err := unix.SyncFileRange(int(f.Fd()), off, 2*n, unix.SYNC_FILE_RANGE_WRITE); err != nil {
+			return err
+		}
+		return unix.SyncFileRange(int(f.Fd()), off, n, unix.SYNC_FILE_RANGE_WAIT_BEFORE)
+	}))
+}
+
+// unsupportedIfRefused returns errors.ErrUnsupported if err says that the kernel lacks a call, or that a filter has refused it.
+func unsupportedIfRefused(err error) error {
+	if err == unix.EINVAL || err == unix.EPERM || err == unix.EACCES || errors.Is(err, errors.ErrUnsupported) {
+		return errors.ErrUnsupported
+	}
+	return err
+}
 
 func ignoringEINTR(call func() error) error {
 	for {

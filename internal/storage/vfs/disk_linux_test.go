@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -44,11 +43,11 @@ func newDiskFile(t *testing.T, d *disk, limit int64) *diskFile {
 	return f
 }
 
-// mapped is newDiskFile where the file must be mapped for its writer.
+// mapped is newDiskFile where the file must be mapped.
 func mapped(t *testing.T, d *disk, limit int64) *diskFile {
 	t.Helper()
 	f := newDiskFile(t, d, limit)
-	if f.writer.Load() == nil {
+	if !f.kind.mayMap {
 		t.Skip("the file system of the temporary directory is not one that is mapped")
 	}
 	return f
@@ -57,7 +56,6 @@ func mapped(t *testing.T, d *disk, limit int64) *diskFile {
 // A fault in the mapping of a truncated file becomes an error with that file's name and the position.
 func TestDiskFaultBecomesAnError(t *testing.T) {
 	d := testDisk(t)
-	d.ahead.off.Store(true)
 	f := mapped(t, d, 1<<20)
 	kit.Check(t, f.Reserve(1<<20))
 	kit.Must(f.WriteAt(bytes.Repeat([]byte("x"), 1<<20), 0))(t)
@@ -74,11 +72,6 @@ func TestDiskFaultBecomesAnError(t *testing.T) {
 	}
 	_, err := touch(20_000)
 	wantFault(t, err, f.name, 20_000)
-	n, err := f.WriteAt([]byte("0123456789"), 8192)
-	wantFault(t, err, f.name, 8192)
-	if n != 0 {
-		t.Fatalf("%d bytes written", n)
-	}
 	// A fault of one file is not blamed on another.
 	func() {
 		other := mapped(t, d, 1<<20)
@@ -150,10 +143,6 @@ func TestDiskMappedAndPositionedAgree(t *testing.T) {
 	if string(w) != "pwrite" || buf != nil {
 		t.Fatalf("the window shows %q", w)
 	}
-	kit.Must(f.WriteAt([]byte("stored"), 70_000))(t)
-	if string(w) != "stored" {
-		t.Fatalf("the window shows %q", w)
-	}
 	if _, ok := f.Fault(0); ok || f.reader.Load() == nil {
 		t.Fatal("Fault or the reader's mapping is wrong")
 	}
@@ -217,127 +206,24 @@ func testDiskFull(t *testing.T, dir string) {
 	}
 }
 
-// Without fallocate, files are not mapped and still pass the conformance tests.
+// Without fallocate and mappings, files still pass the conformance tests.
 func TestDiskWithoutFallocate(t *testing.T) {
 	dir := mount(t, "ramfs", "")
 	d := testDisk(t)
 	f := kit.Must(d.Create(filepath.Join(dir, "f"), 1<<20))(t).(*diskFile)
 	kit.Check(t, f.Reserve(1000))
-	if !f.noReserve || f.writer.Load() != nil || f.reader.Load() != nil {
+	if !f.noReserve || f.kind.mayMap {
 		t.Fatal("a file without reservations is mapped")
 	}
 	kit.Check(t, f.Close())
 	testFS(t, d, dir)
 }
 
-// The fault-ahead helper ignores small files, adapts its window to the writer, and stays within reserved space.
-func TestDiskFaultAhead(t *testing.T) {
-	kit.LongOnly(t, "needs a kernel with MADV_POPULATE_WRITE")
-	synctest.Test(t, func(t *testing.T) {
-		d := testDisk(t)
-		f := mapped(t, d, 64<<20)
-		defer d.Close()
-		defer f.Close()
-		kit.Check(t, f.Reserve(16<<20))
-		var off int64
-		write := func(n int) {
-			kit.Must(f.WriteAt(make([]byte, n), off))(t)
-			off += int64(n)
-		}
-		write(1000)
-		synctest.Wait()
-		if d.ahead.mu.running {
-			t.Fatal("the helper was started for a small file")
-		}
-		write(aheadAfter)
-		synctest.Wait()
-		if d.ahead.off.Load() {
-			t.Skip("this kernel cannot populate")
-		}
-		if done := f.ahead.done.Load(); done != off+minWindow {
-			t.Fatalf("populated up to %d, want %d", done, off+minWindow)
-		}
-		// The window grows with what is written, but not beyond the reserved space.
-		write(8 << 20)
-		synctest.Wait()
-		kit.Eq(t, "populated ahead", f.ahead.done.Load()-off, off/8)
-		write(int(f.high-off) - 1000)
-		synctest.Wait()
-		kit.Check(t, f.Reserve(32<<20))
-		write(1)
-		synctest.Wait()
-		if f.ahead.done.Load() <= 16<<20 {
-			t.Fatal("the helper did not go on after Reserve")
-		}
-		// It is small again when the file is synced often.
-		for range 3 {
-			kit.Check(t, f.Sync())
-			for range 4 {
-				write(minWindow / 4)
-				synctest.Wait()
-			}
-		}
-		kit.Eq(t, "window of a writer that syncs", f.pace.window(), minWindow)
-		if f.ahead.off.Load() {
-			t.Fatal("the helper was sent where it could not go")
-		}
-		kit.Check(t, f.Truncate(100))
-		if done := f.ahead.done.Load(); done > 100 {
-			t.Fatalf("populated up to %d of 100", done)
-		}
-		kit.Check(t, f.Close())
-		if f.populateStep() {
-			t.Fatal("work on a closed file")
-		}
-		kit.Check(t, d.Close())
-		kit.Check(t, d.Close())
-		f.fs.ahead.kick(f)
-	})
-}
-
-// Writes, syncs, windows and the fault-ahead helper can run concurrently, followed by Close.
+// Writes, syncs and windows can run concurrently, followed by Close.
 func TestDiskConcurrentUse(t *testing.T) {
 	d := testDisk(t)
 	for range 10 {
 		appendAndRead(t, d, filepath.Join(t.TempDir(), "f"))
-	}
-}
-
-// Pages dropped from the writer's mapping before a sync reach the file and the disk, and can be written again.
-func TestLetGoKeepsWhatWasStored(t *testing.T) {
-	d := NewDisk()
-	defer d.Close()
-	f := kit.Must(d.Create(filepath.Join(t.TempDir(), "x"), 16<<20))(t)
-	defer f.Close()
-	kit.Check(t, f.Reserve(8<<20))
-	want := make([]byte, 0, 8<<20)
-	piece := make([]byte, 60_000)
-	for n := 0; len(want)+len(piece) <= 8<<20; n++ {
-		for i := range piece {
-			piece[i] = byte(n + i*7)
-		}
-		kit.Must(f.WriteAt(piece, int64(len(want))))(t)
-		want = append(want, piece...)
-		if n == 80 {
-			kit.Check(t, f.Sync())
-		}
-	}
-	kit.Check(t, f.Sync())
-	if kept := f.(*diskFile).mu.kept; f.(*diskFile).writer.Load() != nil && kept < 4<<20 {
-		t.Fatalf("only %d bytes were let go", kept)
-	}
-	kit.Must(f.WriteAt([]byte("again"), 12345))(t)
-	copy(want[12345:], "again")
-	kit.Check(t, f.Sync())
-	for range 2 {
-		got := make([]byte, len(want))
-		kit.Must(f.ReadAt(got, 0))(t)
-		var buf []byte
-		w := kit.Must(f.Window(0, len(want), &buf))(t)
-		if !bytes.Equal(got, want) || !bytes.Equal(w, want) {
-			t.Fatal("the file holds something else")
-		}
-		kit.Check(t, f.DropCache(0))
 	}
 }
 
@@ -358,26 +244,6 @@ func TestDiskMaxOpen(t *testing.T) {
 	wantFull(t, err)
 	if n := openLimit(unix.Rlimit{Cur: unix.RLIM_INFINITY}); n != maxOpenCap {
 		t.Fatalf("limit %d where there is none", n)
-	}
-}
-
-// A refused size changes nothing: the fault-ahead helper continues where it was.
-func TestDiskRefusedTruncateKeepsFaultAhead(t *testing.T) {
-	d := testDisk(t)
-	f := mapped(t, d, 1<<20)
-	kit.Check(t, f.Reserve(1<<20))
-	kit.Must(f.WriteAt(make([]byte, 4*aheadAfter), 0))(t)
-	positions := func() [3]int64 {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		return [3]int64{f.ahead.pos.Load(), f.ahead.target.Load(), f.mu.kept}
-	}
-	before := positions()
-	if err := f.Truncate(-1); err == nil {
-		t.Fatal("a negative size was accepted")
-	}
-	if after := positions(); after != before {
-		t.Fatalf("position, target and kept bytes were %d, and are %d after a refused Truncate", before, after)
 	}
 }
 

@@ -10,12 +10,11 @@ import (
 // mapsPerDisk bounds the mappings of one disk, whatever the kernel would allow.
 const mapsPerDisk = 16_000
 
-// mapping is one mapped range of a file, from offset 0.
+// mapping is one read-only mapped range of a file, from offset 0.
 type mapping struct {
 	data mmap.MMap
-	// outgrown is the readers' previous, smaller mapping. Windows alias it, so it stays until the file is closed.
-	outgrown *mapping
-	// residency is set in a mapping of the readers.
+	// outgrown is the file's previous, smaller mapping. Windows alias it, so it stays until the file is closed.
+	outgrown  *mapping
 	residency *residency
 }
 
@@ -45,32 +44,18 @@ func (f *diskFile) mapSize(size int64) int64 {
 }
 
 // mapFile maps the first size bytes of f, which may be shorter than that. It returns nil if it cannot: mappings are optional.
-func (d *disk) mapFile(f *diskFile, size int64, prot int) *mapping {
+func (d *disk) mapFile(f *diskFile, size int64) *mapping {
 	if size <= 0 || size > maxMapSize || !d.maps.tryAdd(1, d.maxMaps) {
 		return nil
 	}
 	if d.addresses.tryAdd(size, addressBudget()) {
-		if data, err := mapRegion(f.osf, int(size), prot); err == nil {
-			return &mapping{data: data}
+		if data, err := mapRegion(f.osf, int(size)); err == nil {
+			return &mapping{data: data, residency: newResidency(f, data)}
 		}
 		d.addresses.add(-size)
 	}
 	d.maps.add(-1)
 	return nil
-}
-
-// grow replaces m by a mapping of size bytes, or returns nil and leaves m as it is.
-func (d *disk) grow(m *mapping, size int64) *mapping {
-	more := size - int64(len(m.data))
-	if !d.addresses.tryAdd(more, addressBudget()) {
-		return nil
-	}
-	data, err := remap(m.data, int(size))
-	if err != nil {
-		d.addresses.add(-more)
-		return nil
-	}
-	return &mapping{data: data}
 }
 
 // unmap frees m, which may be nil, and the mappings that it has outgrown.
@@ -81,59 +66,6 @@ func (d *disk) unmap(m *mapping) (err error) {
 		err = errors.Join(err, freeMapping(&mapping{data: m.data})) // a copy: Fault may be reading m
 	}
 	return err
-}
-
-// mapWriter creates the writer's mapping and lets stores begin at low.
-func (f *diskFile) mapWriter(low int64) {
-	f.mapWrites = false
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	m := f.fs.mapFile(f, f.mapSize(f.reserved), mmap.RDWR)
-	if m == nil {
-		return
-	}
-	f.writer.Store(m)
-	f.low = low
-	f.setHigh()
-	f.next = low + aheadAfter
-}
-
-// growWriter extends the writer's mapping over the reserved space, or drops it if it cannot. The mapping may move: only
-// the writer and the holder of mu use its addresses.
-func (f *diskFile) growWriter() {
-	m := f.writer.Load()
-	if m == nil || f.reserved <= int64(len(m.data)) {
-		return
-	}
-	f.mu.Lock()
-	if m = f.fs.grow(m, f.mapSize(f.reserved)); m != nil {
-		f.writer.Store(m)
-	}
-	f.mu.Unlock()
-	if m == nil {
-		f.dropWriter()
-	}
-}
-
-// retryStore repeats a store that has faulted as a pwrite, whose error names the cause. A copy-on-write file system, or
-// a file with a reflinked copy, needs new blocks even for reserved space, and a full disk then raises a signal. A file
-// that another program has truncated keeps its fault: a write would hide the loss.
-func (f *diskFile) retryStore(p []byte, off int64, fault error) (int, error) {
-	if st, err := f.osf.Stat(); err != nil || st.Size() < f.size.Load() {
-		return 0, fault
-	}
-	f.dropWriter()
-	f.inPlace = false
-	return f.pwrite(p, off)
-}
-
-// dropWriter takes the writer's mapping away, so that writes use pwrite.
-func (f *diskFile) dropWriter() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.mapWrites = false
-	_ = f.fs.unmap(f.writer.Swap(nil))
-	f.setHigh()
 }
 
 func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
@@ -147,13 +79,19 @@ func (f *diskFile) Window(off int64, n int, buf *[]byte) ([]byte, error) {
 			return readWindow(f, f.name, off, n, buf)
 		}
 	}
-	f.fs.resident.use(m.residency, off, end)
-	return m.data[off:end:end], nil
+	if m.residency.load(off, end) {
+		return m.data[off:end:end], nil
+	}
+	p, err := readWindow(f, f.name, off, n, buf)
+	if err == nil {
+		m.residency.noteRead(off, end)
+	}
+	return p, err
 }
 
 func (m *mapping) covers(end int64) bool { return m != nil && end <= int64(len(m.data)) }
 
-// mapReader returns the read-only mapping, and first tries to replace it if it does not reach end. The result may be nil or too short.
+// mapReader returns the mapping, and first tries to replace it if it does not reach end. The result may be nil or too short.
 func (f *diskFile) mapReader(end int64) *mapping {
 	if f.noReadMap.Load() {
 		return nil
@@ -164,20 +102,14 @@ func (f *diskFile) mapReader(end int64) *mapping {
 	if old.covers(end) || f.noReadMap.Load() {
 		return old
 	}
-	m := f.fs.mapFile(f, f.mapSize(max(f.size.Load(), end)), mmap.RDONLY)
+	m := f.fs.mapFile(f, f.mapSize(max(f.size.Load(), end)))
 	if m == nil {
 		f.noReadMap.Store(true)
 		return nil
 	}
 	m.outgrown = old
-	m.residency = newResidency(f, m.data)
 	f.reader.Store(m)
 	return m
 }
 
-func (f *diskFile) Fault(addr uintptr) (off int64, ok bool) {
-	if off, ok = f.writer.Load().offset(addr); ok {
-		return off, true
-	}
-	return f.reader.Load().offset(addr)
-}
+func (f *diskFile) Fault(addr uintptr) (off int64, ok bool) { return f.reader.Load().offset(addr) }

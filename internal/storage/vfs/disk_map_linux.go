@@ -42,24 +42,22 @@ func firstNumber(name string) (int64, bool) {
 
 // mapRegion maps the first size bytes of f. After mlockall(MCL_FUTURE) a plain mmap would read them all, pin them, and
 // charge them to the host's RLIMIT_MEMLOCK. So it maps one page, unlocks it, and grows that mapping.
-func mapRegion(f *os.File, size, prot int) (mmap.MMap, error) {
-	page, err := mmap.MapRegion(f, 1, prot, 0, 0)
+func mapRegion(f *os.File, size int) (mmap.MMap, error) {
+	// mmap updates the time of access, and may then wait for the file system's journal while it keeps the Go runtime from mapping memory.
+	// Only the file's owner may turn that off.
+	_, _ = unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_NOATIME)
+	page, err := mmap.MapRegion(f, 1, mmap.RDONLY, 0, 0)
 	if err != nil {
 		return nil, err
 	}
 	var data mmap.MMap
 	if err = dropPages(page); err == nil {
-		data, err = remap(page, size)
+		data, err = unix.Mremap(page, size, unix.MREMAP_MAYMOVE)
 	}
 	if err != nil {
 		_ = page.Unmap()
 	}
 	return data, err
-}
-
-// remap resizes a mapping, which may move. Its pages stay mapped. After an error it is as it was.
-func remap(data mmap.MMap, size int) (mmap.MMap, error) {
-	return unix.Mremap(data, size, unix.MREMAP_MAYMOVE)
 }
 
 // dropPages takes the pages of b out of their mapping. If the host program has locked them, it unlocks them first.

@@ -7,24 +7,10 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/edsrzf/mmap-go"
 	"golang.org/x/sys/unix"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
-
-// A mapped file keeps working when its file system turns out not to support reservations.
-func TestDiskDropsTheWriterMapping(t *testing.T) {
-	d := testDisk(t)
-	f := mapped(t, d, 1<<20)
-	f.dropWriter()
-	f.noReserve = true
-	kit.Check(t, f.Reserve(100_000))
-	kit.Must(f.WriteAt([]byte("x"), 50_000))(t)
-	if f.Size() != 100_000 || f.writer.Load() != nil || d.maps.used.Load() != 0 {
-		t.Fatalf("size %d, %d mappings", f.Size(), d.maps.used.Load())
-	}
-}
 
 // Files beyond the mapping budget work unmapped, and Close returns a file's mappings to the budget.
 func TestDiskMapBudget(t *testing.T) {
@@ -39,7 +25,7 @@ func TestDiskMapBudget(t *testing.T) {
 			t.Fatalf("%d mappings of %d, want %d of 3", u.Maps, u.MaxMaps, n)
 		}
 	}
-	use := func(f *diskFile, write, read bool) {
+	use := func(f *diskFile, isMapped bool) {
 		t.Helper()
 		kit.Check(t, f.Reserve(1<<20))
 		kit.Must(f.WriteAt([]byte("content"), 1000))(t)
@@ -48,42 +34,37 @@ func TestDiskMapBudget(t *testing.T) {
 			t.Fatalf("window %q", w)
 		}
 		kit.Check(t, f.Sync())
-		if (f.writer.Load() != nil) != write || (buf == nil) != read {
-			t.Fatalf("mapped for writing %v, for reading %v", f.writer.Load() != nil, buf == nil)
-		}
+		kit.Eq(t, "the window is mapped", buf == nil, isMapped)
 	}
 	files := []*diskFile{mapped(t, d, 1<<20)}
 	for range 9 {
 		files = append(files, newDiskFile(t, d, 1<<20))
 	}
 	for i, f := range files {
-		use(f, i < 3, false)
+		use(f, i < 3)
 	}
 	maps(3)
 	kit.Check(t, files[0].Close())
 	maps(2)
-	use(newDiskFile(t, d, 1<<20), true, false)
-	kit.Check(t, files[1].Close())
-	kit.Check(t, files[2].Close())
-	use(newDiskFile(t, d, 1<<20), true, true)
+	use(newDiskFile(t, d, 1<<20), true)
 	maps(3)
 	kit.Check(t, files[3].Close())
 	maps(3)
 }
 
-// If the kernel refuses a mapping, the file falls back to pread and pwrite, and no mapping is counted (F12).
+// If the kernel refuses a mapping, the file falls back to pread, and no mapping is counted (F12).
 func TestDiskMapRefused(t *testing.T) {
 	d := testDisk(t)
 	f := newDiskFile(t, d, 0)
 	kit.Check(t, f.Reserve(1<<20))
-	if d.mapFile(f, 1<<60, mmap.RDWR) != nil || d.addresses.used.Load() != 0 {
+	if d.mapFile(f, 1<<60) != nil || d.addresses.used.Load() != 0 {
 		t.Fatalf("%d bytes are counted as mapped", d.addresses.used.Load())
 	}
 	kit.Must(f.WriteAt([]byte("content"), 1000))(t)
 	if got := string(window(t, f, 1000, 7)); got != "content" {
 		t.Fatalf("content %q", got)
 	}
-	if u := UsageOf(d); u.Maps != 0 || f.writer.Load() != nil || f.reader.Load() != nil {
+	if u := UsageOf(d); u.Maps != 0 || f.reader.Load() != nil {
 		t.Fatalf("%d mappings", u.Maps)
 	}
 }
@@ -134,31 +115,6 @@ func TestDiskMapBudgetFollowsTheKernel(t *testing.T) {
 	}
 }
 
-// A reopened sparse file is mapped only after enough writes, and with its blocks allocated.
-func TestDiskMapsAReopenedFileThatIsWritten(t *testing.T) {
-	d := testDisk(t)
-	f := mapped(t, d, 1<<20)
-	kit.Check(t, f.Close())
-	kit.Check(t, os.Truncate(f.name, 1<<20)) // holes all over
-	f = kit.Must(d.Open(f.name, 1<<20))(t).(*diskFile)
-	defer f.Close()
-	p := make([]byte, 100_000)
-	for i := range 3 {
-		if f.writer.Load() != nil {
-			t.Fatalf("mapped after %d writes", i)
-		}
-		kit.Must(f.WriteAt(p, int64(i)*100_000))(t)
-	}
-	if f.writer.Load() == nil || f.low != 300_000 || f.high != 1<<20 {
-		t.Fatalf("not mapped, or wrongly: from %d to %d", f.low, f.high)
-	}
-	var st unix.Stat_t
-	kit.Check(t, unix.Stat(f.name, &st))
-	if st.Blocks*512 < 1<<20 {
-		t.Fatalf("%d bytes allocated: a store could need a block", st.Blocks*512)
-	}
-}
-
 // A mapping is sized by the file, not by its limit. A window of an outgrown mapping stays valid, and its faults are
 // still caught. Close returns all of them to the budgets (B1, F12).
 func TestDiskMappingsGrowWithTheFile(t *testing.T) {
@@ -170,8 +126,8 @@ func TestDiskMappingsGrowWithTheFile(t *testing.T) {
 		kit.Must(f.WriteAt([]byte("end"), size-3))(t)
 		var buf []byte
 		windows = append(windows, kit.Must(f.Window(size-3, 3, &buf))(t))
-		if n := d.addresses.used.Load(); buf != nil || f.high != size || n > 5*size {
-			t.Fatalf("size %d: %d bytes mapped, stores up to %d, window copied: %t", size, n, f.high, buf != nil)
+		if n := d.addresses.used.Load(); buf != nil || n > 5*size {
+			t.Fatalf("size %d: %d bytes mapped, window copied: %t", size, n, buf != nil)
 		}
 	}
 	for _, w := range windows {
@@ -194,9 +150,10 @@ func TestDisksShareTheMapBudget(t *testing.T) {
 	for range 3 {
 		d := testDisk(t)
 		d.maxMaps = 12
-		mapped(t, d, 1<<20)
-		for range 12 {
-			newDiskFile(t, d, 1<<20)
+		for range 13 {
+			f := mapped(t, d, 1<<20)
+			kit.Check(t, f.Reserve(1))
+			window(t, f, 0, 1)
 		}
 		got = append(got, UsageOf(d).Maps)
 	}

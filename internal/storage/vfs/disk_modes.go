@@ -90,6 +90,7 @@ func (d *disk) createFile(name string, flag int) (*os.File, error) {
 }
 
 func (d *disk) Mkdir(name string) error {
+	defer d.watch.Begin().End()
 	h := d.heritageOf(name)
 	if err := os.Mkdir(name, h.mode(dirMode)); err != nil {
 		return spaceError(err)

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 )
 
 func (d *disk) Pebble() pebblevfs.FS { return pebbleDisk{pebblevfs.Default, d} }
@@ -26,7 +28,7 @@ func ReleasePebbleLogs(fsys FS, dir string) {
 }
 
 // pebbleDisk is the disk as pebble sees it. Its files get the disk's modes, its syncs respect SkipSyncs, and a failed sync changes the
-// cache id.
+// cache id. The disk's Watch counts the calls for which a commit or a read can wait.
 type pebbleDisk struct {
 	pebblevfs.FS
 	disk *disk
@@ -35,11 +37,18 @@ type pebbleDisk struct {
 func (p pebbleDisk) Unwrap() pebblevfs.FS { return p.FS }
 
 func (p pebbleDisk) Create(name string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	defer p.disk.watch.Begin().End()
 	f, err := p.FS.Create(name, c)
 	if err == nil {
 		p.disk.adopt(name)
 	}
-	return wrapPebbleFile(name, f, err)
+	return p.wrap(name, f, err)
+}
+
+func (p pebbleDisk) Open(name string, opts ...pebblevfs.OpenOption) (pebblevfs.File, error) {
+	defer p.disk.watch.Begin().End()
+	f, err := p.FS.Open(name, opts...)
+	return p.wrap(name, f, err)
 }
 
 func (p pebbleDisk) Lock(name string) (io.Closer, error) {
@@ -61,26 +70,28 @@ func (p pebbleDisk) MkdirAll(dir string, _ os.FileMode) error {
 
 func (p pebbleDisk) OpenDir(name string) (pebblevfs.File, error) {
 	f, err := p.FS.OpenDir(name)
-	return wrapPebbleFile(name, f, err)
+	return p.wrap(name, f, err)
 }
 
 func (p pebbleDisk) OpenReadWrite(
 	name string, c pebblevfs.DiskWriteCategory, opts ...pebblevfs.OpenOption,
 ) (pebblevfs.File, error) {
 	f, err := p.FS.OpenReadWrite(name, c, opts...)
-	return wrapPebbleFile(name, f, err)
+	return p.wrap(name, f, err)
 }
 
 func (p pebbleDisk) ReuseForWrite(oldname, newname string, c pebblevfs.DiskWriteCategory) (pebblevfs.File, error) {
+	defer p.disk.watch.Begin().End()
 	var f pebblevfs.File
 	err := whileBusy(func() (err error) {
 		f, err = p.FS.ReuseForWrite(oldname, newname, c)
 		return err
 	})
-	return wrapPebbleFile(newname, f, err)
+	return p.wrap(newname, f, err)
 }
 
 func (p pebbleDisk) Rename(oldname, newname string) error {
+	defer p.disk.watch.Begin().End()
 	return whileBusy(func() error { return p.FS.Rename(oldname, newname) })
 }
 
@@ -92,22 +103,46 @@ func (p pebbleDisk) RemoveAll(name string) error {
 	return whileBusy(func() error { return p.FS.RemoveAll(name) })
 }
 
-func wrapPebbleFile(name string, f pebblevfs.File, err error) (pebblevfs.File, error) {
+func (p pebbleDisk) wrap(name string, f pebblevfs.File, err error) (pebblevfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pebbleDiskFile{f, name}, nil
+	return pebbleDiskFile{f, name, &p.disk.watch}, nil
 }
 
 type pebbleDiskFile struct {
 	pebblevfs.File
-	name string
+	name  string
+	watch *diskwatch.Watch
 }
 
-func (f pebbleDiskFile) Sync() error     { return f.sync(f.File.Sync) }
-func (f pebbleDiskFile) SyncData() error { return f.sync(f.File.SyncData) }
+func (f pebbleDiskFile) ReadAt(p []byte, off int64) (int, error) {
+	defer f.watch.Begin().End()
+	return f.File.ReadAt(p, off)
+}
+
+func (f pebbleDiskFile) Write(p []byte) (int, error) {
+	defer f.watch.Begin().End()
+	return f.File.Write(p)
+}
+
+func (f pebbleDiskFile) Preallocate(off, n int64) error {
+	defer f.watch.Begin().End()
+	return f.File.Preallocate(off, n)
+}
+
+func (f pebbleDiskFile) Sync() error {
+	defer f.watch.Begin().EndOnDisk()
+	return f.sync(f.File.Sync)
+}
+
+func (f pebbleDiskFile) SyncData() error {
+	defer f.watch.Begin().EndOnDisk()
+	return f.sync(f.File.SyncData)
+}
 
 func (f pebbleDiskFile) SyncTo(length int64) (full bool, err error) {
+	defer f.watch.Begin().End() // it may only start the writes
 	err = f.sync(func() (err error) {
 		full, err = f.File.SyncTo(length)
 		return err

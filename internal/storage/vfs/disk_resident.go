@@ -16,7 +16,8 @@ import (
 //   - No window of the chunk has been taken for a whole sweepInterval. This covers all other readers, and lets a busy random
 //     reader keep its pages.
 const (
-	chunkShift = 18 // a chunk has 256 KiB
+	chunkShift = 18
+	chunkBytes = 1 << chunkShift // 256 KiB
 	// droppedAtOnce is how many released chunks are dropped together. At most twice as many wait.
 	droppedAtOnce = 64
 	sweepInterval = time.Second
@@ -32,7 +33,7 @@ func (s chunkSet) has(chunk int) bool { return s[chunk/64].Load()&(1<<(chunk%64)
 func (s chunkSet) add(chunk int)      { s[chunk/64].Or(1 << (chunk % 64)) }
 func (s chunkSet) remove(chunk int)   { s[chunk/64].And(^(1 << (chunk % 64))) }
 
-// residency says which chunks of a readers' mapping may have pages in it. Its sets change only under residentPages.mu.
+// residency says which chunks of a mapping may have pages in it. Its sets change only under residentPages.mu.
 type residency struct {
 	file *diskFile
 	data []byte
@@ -40,11 +41,17 @@ type residency struct {
 	used   chunkSet // a window has been taken since the last sweep, and the chunk has not been dropped since
 	aging  chunkSet // the next sweep drops it, unless it is used
 	queued chunkSet // it is in residentPages.mu.released
+
+	// loaded has a bit for each page of a used chunk that has been loaded since the chunk became used; see disk_load.go. It needs no lock.
+	loaded []atomic.Uint64
 }
 
 func newResidency(f *diskFile, data []byte) *residency {
 	words := len(data)>>chunkShift/64 + 1
-	return &residency{file: f, data: data, used: make(chunkSet, words), aging: make(chunkSet, words), queued: make(chunkSet, words)}
+	return &residency{
+		file: f, data: data, used: make(chunkSet, words), aging: make(chunkSet, words), queued: make(chunkSet, words),
+		loaded: make([]atomic.Uint64, len(data)>>chunkShift+1),
+	}
 }
 
 // chunkRange is the chunks [from, to) of a mapping.
@@ -81,6 +88,7 @@ func (p *residentPages) use(r *residency, off, end int64) {
 func (p *residentPages) useChunk(r *residency, chunk int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	r.loaded[chunk].Store(0)
 	r.used.add(chunk)
 	p.mu.mappings[r] = struct{}{}
 	p.scheduleSweep()

@@ -8,8 +8,6 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-const chunkBytes = 1 << chunkShift
-
 // watchedFile is a mapped file that knows which of its chunks have had a window since they were last dropped.
 type watchedFile struct {
 	*diskFile

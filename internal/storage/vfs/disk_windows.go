@@ -15,8 +15,8 @@ const (
 	shareAll   = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 )
 
-// mayMap returns false: a mapped file on Windows can be neither truncated nor renamed nor removed, so nothing is mapped.
-func mayMap(*os.File) (read, write bool) { return false, false }
+// fileSystemOf allows nothing: a mapped file on Windows can be neither truncated nor renamed nor removed, so nothing is mapped.
+func fileSystemOf(*os.File) fileSystem { return fileSystem{} }
 
 // fileID returns 0. Windows has to open a file to identify it, so generation does that.
 func fileID(fs.FileInfo) uint64 { return 0 }

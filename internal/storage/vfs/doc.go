@@ -7,15 +7,14 @@
 //
 // # Invariants
 //
-//   - A byte is written through a mapping only where Reserve has allocated its block. So a full disk causes an error from Reserve
-//     or WriteAt, and never a signal. Space that cannot be reserved is written with pwrite.
+//   - Only system calls wait for the disk, and page faults do not: files are written with pwrite, and the pages of a window are loaded
+//     before it is returned (disk_load.go). The disk's Watch counts those calls.
 //   - A failed Reserve leaves the file as it was: fallocate keeps partial allocations, so the old size is restored.
-//   - Only the writer's own mapping is writable. Every slice that Window returns comes from a read-only mapping, from a
-//     chunk on the heap, or from the caller's buffer.
+//   - No mapping is writable. Every slice that Window returns comes from a mapping, from a chunk on the heap, or from the caller's buffer.
 //   - Under Arm and Catch, a memory fault in mapped bytes becomes a *FaultError. No other panic is swallowed.
 //   - Sync is fdatasync (F_FULLFSYNC on darwin), never msync, and is never retried. An interrupted call is no failure.
 //   - Mapping is an optimisation: when a budget, the kernel or the file system does not allow it, the same calls use
-//     pread and pwrite. Mappings grow with their file, and on Linux pin no memory after mlockall(MCL_FUTURE).
+//     pread. Mappings grow with their file, and on Linux pin no memory after mlockall(MCL_FUTURE).
 //   - Pages that readers have released, or not used for a while, leave their mappings: see disk_resident.go.
 //   - All disks of a process together take at most a third of vm.max_map_count, and a third of the addresses that the
 //     host program leaves of RLIMIT_AS. The Go runtime dies at either limit.

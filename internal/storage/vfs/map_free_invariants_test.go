@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unsafe"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
@@ -60,9 +59,7 @@ func faults(b []byte, write bool) (addr uintptr) {
 	return 0
 }
 
-func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
-
-// After Close, accessing a window or the writer's mapping faults, whatever has been mapped since (B1).
+// After Close, accessing a window faults, whatever has been mapped since (B1).
 func TestLateTouchFaults(t *testing.T) {
 	d := testDisk(t)
 	f := mapped(t, d, 1<<20)
@@ -73,7 +70,6 @@ func TestLateTouchFaults(t *testing.T) {
 	late := map[string][]byte{
 		"window of the writer": kit.Must(f.Window(0, 7, &buf))(t),
 		"window of the reader": kit.Must(r.Window(0, 7, &buf))(t),
-		"writer's mapping":     f.writer.Load().data,
 	}
 	if buf != nil {
 		t.Fatal("a window is not mapped")
@@ -97,8 +93,8 @@ func TestLateTouchFaults(t *testing.T) {
 			t.Errorf("%s: the range is not kept", name)
 		}
 	}
-	if u := UsageOf(d); u.Maps != 16 {
-		t.Errorf("%d mappings, want two for each of 8 files", u.Maps)
+	if u := UsageOf(d); u.Maps != 8 {
+		t.Errorf("%d mappings, want one for each of 8 files", u.Maps)
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 )
 
 // memory is a file system on the heap. It lives as long as it is referenced, so an engine that is reopened on it finds
@@ -316,6 +318,8 @@ func (l *memLock) Close() error {
 func (m *memory) Free(string) (free, total int64, err error) { return Unlimited, Unlimited, nil }
 
 func (m *memory) Pebble() pebblevfs.FS { return pebbleFS{m} }
+
+func (m *memory) Watch() *diskwatch.Watch { return nil }
 
 func (m *memory) Close() (err error) {
 	m.mu.Lock()

@@ -104,7 +104,7 @@ func TestReadOnlyKnowsEveryMethod(t *testing.T) {
 	}{
 		{reflect.TypeFor[FS](), []string{
 			"Create", "Lock", "Mkdir", "Open", "Remove", "Rename", "SetModTime", "SyncDir", // refused
-			"CacheID", "Close", "Free", "List", "Locked", "MaxOpen", "OpenRead", "Pebble", "Stat",
+			"CacheID", "Close", "Free", "List", "Locked", "MaxOpen", "OpenRead", "Pebble", "Stat", "Watch",
 		}},
 		{reflect.TypeFor[pebblevfs.FS](), []string{
 			"Create", "Link", "Lock", "MkdirAll", "OpenReadWrite", "Remove", "RemoveAll", "Rename", "ReuseForWrite", // refused

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 )
 
 // Sim is a simulated disk, for both the log and pebble. For every file and directory it knows what is live (what the running
@@ -25,6 +27,9 @@ type Sim struct {
 	ops  sync.Mutex
 	rule atomic.Pointer[func(Op) error]
 	hook func(Op)
+
+	syncDelay atomic.Pointer[func()] // see DelaySyncs
+	watch     diskwatch.Watch
 
 	mu struct {
 		sync.Mutex
@@ -132,6 +137,27 @@ func (s *Sim) Inject(rule func(Op) error) {
 	}
 	s.rule.Store(&rule)
 }
+
+// DelaySyncs sets a function that is called before each sync of a file or a directory. Unlike a rule, it is called without a lock of the
+// disk, so it may block while virtual time advances. A nil function ends the delays.
+func (s *Sim) DelaySyncs(delay func()) {
+	if delay == nil {
+		s.syncDelay.Store(nil)
+		return
+	}
+	s.syncDelay.Store(&delay)
+}
+
+// delaySync calls the function of DelaySyncs. That is the only time in which a Sim waits, and so all that its Watch has to count.
+func (s *Sim) delaySync() {
+	if delay := s.syncDelay.Load(); delay != nil {
+		defer s.watch.Begin().EndOnDisk()
+		(*delay)()
+	}
+}
+
+// Watch implements FS.Watch.
+func (s *Sim) Watch() *diskwatch.Watch { return &s.watch }
 
 // Failing returns a rule for Inject, by which the operations of a kind fail with err if their name contains part.
 func Failing(kind OpKind, part string, err error) func(Op) error {

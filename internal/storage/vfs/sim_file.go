@@ -137,6 +137,7 @@ func (h *simHandle) Truncate(size int64) error {
 }
 
 func (h *simHandle) Sync() error {
+	h.fs.delaySync()
 	return h.mutate(OpSync, 0, nil, func() error {
 		h.node.sync()
 		return nil

@@ -92,6 +92,7 @@ func (s *Sim) link(oldname, newname string) error {
 // SyncDir makes the pending operations of a directory durable. If one of them is a rename from or to another directory, the
 // earlier operations of that directory become durable too. After an injected failure, all stay pending.
 func (s *Sim) SyncDir(dir string) error {
+	s.delaySync()
 	return s.mutate(nameOp(OpSyncDir, dir), func() error {
 		n, err := s.mu.findDir("syncdir", dir)
 		if err == nil {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 )
 
 // FS is a file system. All methods are safe for concurrent use. Names are slash-separated paths, as NameOf returns
@@ -54,9 +56,12 @@ type FS interface {
 	// mount, and with each failed Sync of one of these files. "" means that the system cannot tell.
 	CacheID(dir string) string
 
+	// Watch returns what notices that the disk has stopped answering. It is nil if the file system never waits.
+	Watch() *diskwatch.Watch
+
 	// Pebble returns the same file system as pebble sees it.
 	Pebble() pebblevfs.FS
-	// Close frees what the file system keeps for itself (helper goroutines). Files must be closed before.
+	// Close frees what the file system keeps for itself (files that it has borrowed). Files must be closed before.
 	Close() error
 }
 
@@ -65,10 +70,9 @@ type FS interface {
 type File interface {
 	// ReadAt reads len(p) bytes at off, with io.EOF if the file ends before.
 	io.ReaderAt
-	// WriteAt writes p at off. On a disk this is a store into the writer's mapping or a pwrite. Either way the bytes are in the
-	// page cache, and safe from a crash of the process, when WriteAt returns. A failed write is sure to leave nothing behind only
-	// in space that Reserve or an earlier write has given the file. If the process is killed during the call, either the first 64
-	// bytes are complete, or nothing after them has been written.
+	// WriteAt writes p at off. The bytes are in the page cache, and safe from a crash of the process, when it returns. A failed write is
+	// sure to leave nothing behind only in space that Reserve or an earlier write has given the file. If the process is killed during the
+	// call, a prefix of p has been written.
 	io.WriterAt
 
 	// Name is the name the file was opened by; a later Rename does not change it.
@@ -77,7 +81,8 @@ type File interface {
 	// Window returns the n bytes at off, which must lie within the file (else io.ErrUnexpectedEOF). Where it can, the
 	// result aliases the file (the read-only mapping, or a chunk of memory) and is valid until Close; else it is read
 	// into *buf, which is replaced by a larger one as needed, and is valid until *buf is used again. It must not be
-	// written to. Bytes of a mapping can fault when they are touched: see Catch.
+	// written to. Bytes of a mapping can fault when they are touched: see Catch. They are in memory when Window returns, but may leave
+	// it. So take the window again after a pause, or touching it could wait for the disk and stop the whole program.
 	Window(off int64, n int, buf *[]byte) ([]byte, error)
 	// Release says that a reader has gone through the bytes [off, end) in order, so that their pages need no longer count as memory of the
 	// process. It is a hint: windows of them stay valid.
@@ -87,11 +92,8 @@ type File interface {
 
 	// Size is the file's size, reserved space included.
 	Size() int64
-	// Reserve grows the file to at least size bytes and allocates their blocks. A full disk thus fails here, and not as a
-	// signal in a later store. A Reserve that fails leaves the file as it was.
-	//
-	// The new bytes read as zero, but no zeros are written: large writes can make the kernel use large pages, and each
-	// small store would then dirty a whole one.
+	// Reserve grows the file to at least size bytes and allocates their blocks. A full disk thus fails here, and not in the
+	// middle of a later write. A Reserve that fails leaves the file as it was. The new bytes read as zero, but no zeros are written.
 	Reserve(size int64) error
 	// Truncate sets the size. Bytes cut off are gone: growing again shows zeros.
 	Truncate(size int64) error
@@ -110,8 +112,7 @@ type Info struct {
 	Name string // last element of the path
 	Size int64
 	Dir  bool
-	// ModTime is when bytes or size last changed, zero for a directory. Stores into a mapped file may leave it where
-	// the last Truncate, or the last Reserve that grew the file, has put it.
+	// ModTime is when bytes or size last changed, zero for a directory.
 	ModTime time.Time
 	// ID distinguishes a file from all others, also from a later one that takes its name or, on Linux, its inode
 	// number. It is 0 if unknown, and for a directory. List may leave it 0.

@@ -1,0 +1,86 @@
+package diskwatch
+
+import (
+	"context"
+	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
+)
+
+// A system call cannot be interrupted, and neither can the wait for a mutex that is held across one. So a caller that must be able to
+// return leaves the work to another goroutine, which ends when the disk answers.
+
+// Detach returns the result of change, or kafka.ErrOutcomeUnknown if ctx ends while change waits for the disk. change then continues in
+// the background, so it must not use memory that the caller owns. If ctx has ended already, the caller is cleaning up, and waits
+// unless the disk is silent.
+func (w *Watch) Detach(ctx context.Context, change func() error) error {
+	_, err := Result(ctx, w, func() (struct{}, error) { return struct{}{}, change() }, nil)
+	return err
+}
+
+// Result is like Watch.Detach, for a change that returns a value. If it succeeds after the caller has left, discard gets the value, unless
+// discard is nil.
+func Result[T any](ctx context.Context, w *Watch, change func() (T, error), discard func(T)) (T, error) {
+	if w == nil || ctx.Done() == nil || (ctx.Err() != nil && !w.IsSilent()) {
+		return change()
+	}
+	var value T
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		value, err = change()
+	}()
+	if w.await(ctx, done) {
+		return value, err
+	}
+	if discard != nil {
+		go func() {
+			if <-done; err == nil {
+				discard(value)
+			}
+		}()
+	}
+	return *new(T), kafka.OutcomeUnknown(kafka.ContextError(ctx))
+}
+
+// await reports whether done is closed before ctx ends. On a working disk it waits a moment longer, since a known outcome is worth that.
+func (w *Watch) await(ctx context.Context, done <-chan struct{}) bool {
+	if chans.Await(ctx, done) == nil {
+		return true
+	}
+	if !w.IsSilent() {
+		chans.SleepUnless(context.Background(), checkInterval, done)
+	}
+	return chans.IsClosed(done)
+}
+
+// AwaitUnlessSilent reports whether done is closed before ctx ends, and before the disk has been silent for the given time.
+func (w *Watch) AwaitUnlessSilent(ctx context.Context, done <-chan struct{}, patience time.Duration) bool {
+	for !chans.IsClosed(done) && w.silence() <= patience && chans.SleepUnless(ctx, checkInterval, done) {
+	}
+	return chans.IsClosed(done)
+}
+
+// answerPatience is the silence from which Ask gives up. It is longer than the syncs of a disk that is merely busy.
+const answerPatience = time.Second
+
+// Ask returns the result of read. If the disk is silent and read seems to wait for it, Ask returns the zero value and false. read then
+// continues in the background, so it must change nothing that the caller uses.
+func Ask[T any](w *Watch, read func() T) (_ T, hasAnswered bool) {
+	if w == nil {
+		return read(), true
+	}
+	var value T
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		value = read()
+	}()
+	chans.SleepUnless(context.Background(), checkInterval, done) // it may need no disk
+	if w.AwaitUnlessSilent(context.Background(), done, answerPatience) {
+		return value, true
+	}
+	return *new(T), false
+}
