@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -29,6 +30,7 @@ const (
 type Options struct {
 	Store  *meta.Store
 	Wheel  *wheel.Wheel
+	Disk   *diskwatch.Watch // no member times out for its silences; it may be nil
 	Logger *slog.Logger
 	// Now is the wall clock in ms.
 	Now    func() int64
@@ -185,47 +187,51 @@ func NewMemberID(prefix string) string {
 	return prefix + "-" + hex.EncodeToString(b[:])
 }
 
-// deadline is a timer that can be extended without touching the wheel. If it fires early, it reschedules itself.
+// deadline is a timer that can be extended without touching the wheel. If it fires early, it reschedules itself. It does not count the
+// time for which the disk is silent.
 type deadline struct {
-	wheel *wheel.Wheel
-	timer wheel.Timer
-	at    time.Time // when it is due; zero: off
+	options *Options
+	timer   wheel.Timer
+	since   diskwatch.Span // zero: off
+	delay   time.Duration
 }
 
 // init sets the function that runs at the deadline. lock guards the deadline and is held while fn runs.
-func (d *deadline) init(w *wheel.Wheel, lock sync.Locker, fn func()) {
-	d.wheel = w
+func (d *deadline) init(o *Options, lock sync.Locker, fn func()) {
+	d.options = o
 	d.timer.Init(func() {
 		lock.Lock()
 		defer lock.Unlock()
 		if !d.isSet() {
 			return
 		}
-		if left := time.Until(d.at); left > 0 {
-			d.wheel.Schedule(&d.timer, left)
+		if left := d.left(); left > 0 {
+			o.Wheel.Schedule(&d.timer, left)
 			return
 		}
-		d.at = time.Time{}
+		d.since = diskwatch.Span{}
 		fn()
 	})
 }
 
 // isSet reports whether the deadline is running.
-func (d *deadline) isSet() bool { return !d.at.IsZero() }
+func (d *deadline) isSet() bool { return !d.since.Began.IsZero() }
+
+// left returns the time until a running deadline.
+func (d *deadline) left() time.Duration { return d.since.Left(d.delay) }
 
 // set moves the deadline to delay from now.
 func (d *deadline) set(delay time.Duration) {
-	at := time.Now().Add(delay)
-	earlier := !d.isSet() || at.Before(d.at)
-	d.at = at
+	earlier := !d.isSet() || delay < d.left()
+	d.since, d.delay = d.options.Disk.Span(time.Now()), delay
 	if earlier { // otherwise the pending timer reschedules itself
-		d.wheel.Schedule(&d.timer, delay)
+		d.options.Wheel.Schedule(&d.timer, delay)
 	}
 }
 
 func (d *deadline) cancel() {
 	if d.isSet() {
-		d.at = time.Time{}
-		d.wheel.Cancel(&d.timer)
+		d.since = diskwatch.Span{}
+		d.options.Wheel.Cancel(&d.timer)
 	}
 }

@@ -425,7 +425,7 @@ func (h *mixedHistory) checkIdle() {
 	}
 	g := kit.Must(h.c.lockGroup(groupName, false))(h)
 	defer g.unlock()
-	if !g.phaseTimer.at.IsZero() || !g.orphanTimer.at.IsZero() {
+	if g.phaseTimer.isSet() || g.orphanTimer.isSet() {
 		h.Fatal("a timer is left")
 	}
 }

@@ -118,7 +118,7 @@ func (g *group) recheckWhenBusy(m *member) {
 		return
 	}
 	left := busyAfter - m.local.Busy()
-	if !g.orphanTimer.isSet() || left < time.Until(g.orphanTimer.at) {
+	if !g.orphanTimer.isSet() || left < g.orphanTimer.left() {
 		g.orphanTimer.set(left)
 	}
 }

@@ -169,7 +169,7 @@ func (g *group) unlock() {
 }
 
 // initTimer makes fn run at the deadline, with the group locked.
-func (g *group) initTimer(d *deadline, fn func()) { d.init(g.options.Wheel, groupLocker{g}, fn) }
+func (g *group) initTimer(d *deadline, fn func()) { d.init(g.options, groupLocker{g}, fn) }
 
 // groupLocker is the group's lock as a sync.Locker. Its Unlock runs the queued callbacks.
 type groupLocker struct{ group *group }

@@ -17,6 +17,11 @@ func (e *Engine) Admin() Admin { return admin{e} }
 
 type admin struct{ e *Engine }
 
+// change makes a durable change, and confirms it. If ctx ends while the disk is stalled, the change continues in the background.
+func (a admin) change(ctx context.Context, change func() error) error {
+	return a.e.confirm(ctx, a.e.b.Disk().Detach(ctx, change))
+}
+
 func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) error {
 	ctx = usercode.OrBackground(ctx)
 	if err := ctx.Err(); err != nil {
@@ -25,7 +30,8 @@ func (a admin) CreateTopic(ctx context.Context, name string, c TopicConfig) erro
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, a.e.b.Catalog.CreateTopic(name, max(c.Partitions, 1), c.settings()))
+	set := c.settings()
+	return a.change(ctx, func() error { return a.e.b.Catalog.CreateTopic(name, max(c.Partitions, 1), set) })
 }
 
 func (a admin) DeleteTopic(ctx context.Context, name string) error {
@@ -33,7 +39,7 @@ func (a admin) DeleteTopic(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, a.e.b.Catalog.DeleteTopic(name))
+	return a.change(ctx, func() error { return a.e.b.Catalog.DeleteTopic(name) })
 }
 
 func (a admin) AddPartitions(ctx context.Context, topic string, total int) error {
@@ -41,7 +47,7 @@ func (a admin) AddPartitions(ctx context.Context, topic string, total int) error
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, a.e.b.Catalog.AddPartitions(topic, total))
+	return a.change(ctx, func() error { return a.e.b.Catalog.AddPartitions(topic, total) })
 }
 
 func (a admin) Topics(ctx context.Context, names ...string) ([]TopicInfo, error) {
@@ -193,12 +199,13 @@ func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 		return nil, err
 	}
 	out := make([]PartitionHealth, 0, a.e.b.Counts().Partitions)
+	ofDisk, stall := a.e.b.DiskHealth()
 	for _, t := range topics {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		for n := range int32(t.PartitionCount()) {
-			health := PartitionHealth{Topic: t.Name(), Partition: n, State: PartitionOK}
+			health := PartitionHealth{Topic: t.Name(), Partition: n, State: ofDisk, Err: stall}
 			if p := t.UsedPartition(n); p != nil {
 				health.State, health.Err = p.Health()
 			}
@@ -208,6 +215,8 @@ func (a admin) healthOfAll(ctx context.Context) ([]PartitionHealth, error) {
 	// The store is an entry and not the call's error, since a program may exit on an error while the store recovers.
 	if err := a.e.b.MetaFailure(); err != nil {
 		out = append(out, PartitionHealth{TopicPartition{Partition: -1}, PartitionFailed, err})
+	} else if len(out) == 0 && stall != nil {
+		out = append(out, PartitionHealth{TopicPartition{Partition: -1}, ofDisk, stall})
 	}
 	deleting := a.e.b.Catalog.FailedDeletions()
 	for _, tp := range slices.SortedFunc(maps.Keys(deleting), TopicPartition.Compare) {
@@ -221,7 +230,8 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, a.e.b.Catalog.AlterTopic(topic, set, unset))
+	set, unset = maps.Clone(set), slices.Clone(unset)
+	return a.change(ctx, func() error { return a.e.b.Catalog.AlterTopic(topic, set, unset) })
 }
 
 func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int64) error {
@@ -233,7 +243,7 @@ func (a admin) DeleteRecords(ctx context.Context, before map[TopicPartition]int6
 		}
 		p, err := a.e.b.Catalog.Partition(tp)
 		if err == nil {
-			err = p.DeleteRecords(ctx, offset)
+			err = a.e.b.Disk().Detach(ctx, func() error { return p.DeleteRecords(ctx, offset) })
 		}
 		errs = append(errs, err)
 	}

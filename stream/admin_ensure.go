@@ -5,7 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
 // TopicChange says what Admin.EnsureTopic did. The zero value means that the topic was already as requested.
@@ -33,7 +35,9 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c TopicConfig) (Top
 		return TopicChange{}, err
 	}
 	set := c.settings()
-	old, err := a.e.b.Catalog.EnsureTopic(name, c.Partitions, set)
+	old, err := diskwatch.Result(ctx, a.e.b.Disk(), func() (meta.Topic, error) {
+		return a.e.b.Catalog.EnsureTopic(name, c.Partitions, set)
+	}, nil)
 	if err != nil {
 		return TopicChange{}, err
 	}

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 
 // consumerGroups describes the named consumer groups, or all of them. It leaves out queues.
 func (a admin) consumerGroups(ctx context.Context, names ...string) ([]GroupInfo, error) {
+	a.e.settleBackgroundCommits(ctx)
 	ds, err := a.e.b.GroupAdmin.DescribeGroups(names...)
 	if err != nil {
 		return nil, err
@@ -62,13 +64,13 @@ func (a admin) groupInfo(d broker.DescribedGroup) GroupInfo {
 
 func (a admin) DeleteGroup(ctx context.Context, group string) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), a.e.awaitBackgroundCommits(ctx, group)); err != nil {
 		return err
 	}
 	if queues := a.e.b.Queues(); queues.Has(group) {
-		return a.e.confirm(ctx, queues.Delete(ctx, group))
+		return a.change(ctx, func() error { return queues.Delete(ctx, group) })
 	}
-	err := a.e.b.GroupAdmin.DeleteGroup(group)
+	err := a.e.b.Disk().Detach(ctx, func() error { return a.e.b.GroupAdmin.DeleteGroup(group) })
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}
@@ -77,7 +79,7 @@ func (a admin) DeleteGroup(ctx context.Context, group string) error {
 
 func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), a.e.awaitBackgroundCommits(ctx, group)); err != nil {
 		return err
 	}
 	if q := a.e.b.Queues().Queue(group); q != nil {
@@ -87,7 +89,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 	if err != nil {
 		return err
 	}
-	if err = a.e.b.Offsets.SetOffsets(ctx, group, cs); err == nil {
+	if err = a.e.b.Disk().Detach(ctx, func() error { return a.e.b.Offsets.SetOffsets(ctx, group, cs) }); err == nil {
 		a.e.pollTimeouts.forget(group) // Explain must not blame a poll timeout for records that now repeat
 	}
 	return a.e.confirm(ctx, err)
@@ -95,7 +97,7 @@ func (a admin) SetOffsets(ctx context.Context, group string, o Offsets) error {
 
 func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPartition) error {
 	ctx = usercode.OrBackground(ctx)
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), a.e.awaitBackgroundCommits(ctx, group)); err != nil {
 		return err
 	}
 	if q := a.e.b.Queues().Queue(group); q != nil {
@@ -109,7 +111,7 @@ func (a admin) DeleteOffsets(ctx context.Context, group string, tps ...TopicPart
 		}
 		ps = append(ps, p)
 	}
-	err := a.e.b.GroupAdmin.DeleteOffsets(group, ps)
+	err := a.e.b.Disk().Detach(ctx, func() error { return a.e.b.GroupAdmin.DeleteOffsets(group, ps) })
 	if err == nil {
 		a.e.pollTimeouts.forget(group)
 	}

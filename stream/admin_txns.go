@@ -84,5 +84,5 @@ func (a admin) AbortTransaction(ctx context.Context, tp TopicPartition, producer
 	if err != nil {
 		return err
 	}
-	return a.e.confirm(ctx, a.e.b.Transactions.AbortTxn(ctx, p, producerID))
+	return a.change(ctx, func() error { return a.e.b.Transactions.AbortTxn(ctx, p, producerID) })
 }

@@ -320,13 +320,13 @@ type Admin interface {
 	//
 	// While an engine's metadata store has failed, the list of all partitions has an entry for the store, after the live
 	// partitions. The entry has the topic "", the partition -1, the state PartitionFailed, and an Err that matches ErrMetaFailed.
-	// It disappears when the engine has reopened the store.
+	// It disappears when the engine has reopened the store. An engine without partitions shows PartitionStalled in such an entry.
 	Health(ctx context.Context, tps ...TopicPartition) ([]PartitionHealth, error)
 }
 
 // PartitionState says which operations a partition supports now. It is an int32 with one method:
 //
-//	func (s PartitionState) String() string // "ok", "disk full", "damaged", "failed" or "deleting"
+//	func (s PartitionState) String() string // "ok", "disk full", "damaged", "failed", "deleting" or "stalled"
 type PartitionState = kafka.PartitionState
 
 const (
@@ -347,9 +347,12 @@ const (
 	// least every 10 s and at each Open. When it succeeds, Events.PartitionState reports PartitionOK, unless a new
 	// partition of that name is in another state.
 	PartitionDeleting = kafka.PartitionDeleting
+	// PartitionStalled takes the place of PartitionOK while operations wait for the disk, and it has made no progress for 5 s. Calls that
+	// need the disk wait, and nothing is lost. Events.PartitionState does not report it.
+	PartitionStalled = kafka.PartitionStalled
 )
 
-// PartitionHealth is the state of a partition, or of a failed metadata store if Topic is "".
+// PartitionHealth is the state of a partition, or of the metadata store if Topic is "".
 type PartitionHealth struct {
 	TopicPartition
 	State PartitionState
@@ -430,4 +433,9 @@ type Explanation struct {
 	Text   string
 }
 
-func (x Explanation) String() string { return x.TopicPartition.String() + ": " + x.Text }
+func (x Explanation) String() string {
+	if x.Topic == "" { // see Admin.Explain
+		return x.Text
+	}
+	return x.TopicPartition.String() + ": " + x.Text
+}

@@ -22,8 +22,8 @@ import (
 
 // consumer implements Consumer on an engine. Its polls run one at a time, and each takes these steps:
 //
-//  1. consumer_poll.go makes a due commit, and takes part in a rebalance (consumer_group.go). Then it reads the
-//     partitions in rotation, so that a busy one starves no other.
+//  1. consumer_poll.go begins a due commit (consumer_commit_background.go), and takes part in a rebalance (consumer_group.go). Then it
+//     reads the partitions in rotation, so that a busy one starves no other.
 //  2. consumer_partition.go starts at the committed offset or by the reset policy (consumer_reset.go). It reads up to the log end, the
 //     durable end or the last stable offset.
 //  3. consumer_decode.go copies the batch and checks the copy, so that later changes to the file cannot affect it. With
@@ -47,7 +47,7 @@ type consumer struct {
 	forProcessor bool // see client.ProcessorReader
 
 	polling        chans.Mutex   // held to poll or to replace the assignment
-	autoCommitting chan struct{} // semaphore: held by the running automatic commit
+	autoCommitting chans.Mutex   // held by the running automatic commit
 	closing        chan struct{} // closed when Close begins
 	waiter         *broker.Waiter
 	topicWatch     broker.TopicWatch // of the subscribed or assigned topics
@@ -92,6 +92,7 @@ type consumer struct {
 		byTP           map[TopicPartition]*partitionConsumer
 		nextPartition  int // index at which the next poll starts
 		lastCommit     time.Time
+		background     backgroundCommit
 		commitArmed    bool // commitTimer is scheduled
 		crashed        bool // see abandonLastPoll
 		hasPolled      bool // the unfinished records are from Poll, and not from a loop
@@ -131,7 +132,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	c.ManualCommit = c.ManualCommit || e.o.ReadOnly
 	co := &consumer{e: e, c: c, forProcess: forProcess, waiter: broker.NewWaiter(),
 		readsMarkers: e.o.ReadOnly && c.Isolation == ReadCommitted, forProcessor: client.ProcessorReaderOf(ctx).Name != "",
-		polling: make(chans.Mutex, 1), autoCommitting: make(chan struct{}, 1), closing: make(chan struct{}),
+		polling: make(chans.Mutex, 1), autoCommitting: make(chans.Mutex, 1), closing: make(chan struct{}),
 		ended: make(chan struct{}), created: time.Now()}
 	co.topicWatch.Waiter = co.waiter
 	co.waitTimer.Init(co.waiter.Wake)
@@ -267,7 +268,7 @@ func (c *consumer) close(ctx context.Context) error {
 	c.waiter.Wake()
 	c.mu.Unlock()
 	err := c.stopPolling(ctx)
-	defer c.leaveAndFree(err == nil) // even if the listener calls runtime.Goexit
+	defer c.leaveAndFree(ctx, err == nil) // even if the listener calls runtime.Goexit
 	if c.closedByPanic.Load() {
 		c.abandonLastPoll() // only now, because another goroutine may have polled meanwhile
 	}
@@ -283,9 +284,9 @@ func (c *consumer) close(ctx context.Context) error {
 
 // leaveAndFree leaves the group and frees what the consumer holds. Unless pollEnded, an interceptor may still be reading
 // borrowed records, which must stay mapped until it returns.
-func (c *consumer) leaveAndFree(pollEnded bool) {
+func (c *consumer) leaveAndFree(ctx context.Context, pollEnded bool) {
 	c.mu.Lock()
-	defer c.unlockAndSendLeaves()
+	defer c.unlockAndSendLeavesWithin(ctx)
 	c.mu.closed = true
 	c.e.b.Catalog.Watch(&c.topicWatch, nil, nil)
 	c.e.b.Wheel().Cancel(&c.backoffTimer)

@@ -26,6 +26,7 @@ func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Com
 	err = c.e.confirm(ctx, err)
 	_ = c.commitQueue.callbacks.Flush(ctx) // earlier commits' callbacks run first; an error does not undo this commit
 	if err == nil {
+		c.interceptCommit(c.takeUnreportedCommit())
 		c.interceptCommit(cs)
 	}
 	return err
@@ -189,6 +190,9 @@ func (c *consumer) Committed(ctx context.Context, tps ...TopicPartition) (Offset
 		return nil, err
 	}
 	c.mu.Unlock()
+	if err := c.awaitBackgroundCommit(ctx); err != nil {
+		return nil, err
+	}
 	if len(tps) == 0 {
 		tps = c.Assignment()
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -88,6 +89,7 @@ func (c *consumer) reportAsyncCommit(a *asyncCommit) {
 	if isIntercepted {
 		callbacks.Add(func() {
 			if a.err == nil {
+				c.interceptCommit(c.takeUnreportedCommit())
 				c.interceptCommit(a.cs)
 			}
 		})
@@ -130,25 +132,36 @@ func (q *commitQueue) checkNotInCallback() error {
 	return nil
 }
 
-// beginSync registers a synchronous commit until end is called. It waits for the earlier commits that this one must not
-// overtake: the asynchronous ones and the automatic one. An automatic commit waits for all.
+// beginSync registers a synchronous commit until end is called, and waits for its turn.
 func (q *commitQueue) beginSync(ctx context.Context, auto bool) (end func(), err error) {
+	earlier, end := q.register(auto)
+	for _, ended := range earlier {
+		if err := chans.Await(ctx, ended); err != nil {
+			end()
+			return nil, err
+		}
+	}
+	return end, nil
+}
+
+// register gives a commit its place in the order, until end is called. It returns the ends of the earlier commits that this one must not
+// overtake: the asynchronous ones and the automatic one. An automatic commit overtakes none.
+func (q *commitQueue) register(auto bool) (earlier []chan struct{}, end func()) {
 	q.Lock()
+	defer q.Unlock()
 	ended := make(chan struct{})
-	var before []chan struct{}
 	switch {
 	case auto:
-		before = slices.Clone(q.syncs)
+		earlier = slices.Clone(q.syncs)
 		q.auto = ended
 	case q.auto != nil:
-		before = append(before, q.auto)
+		earlier = append(earlier, q.auto)
 	}
 	if n := len(q.queue); n > 0 {
-		before = append(before, q.queue[n-1].ended)
+		earlier = append(earlier, q.queue[n-1].ended)
 	}
 	q.syncs = append(q.syncs, ended)
-	q.Unlock()
-	end = func() {
+	return earlier, func() {
 		q.Lock()
 		defer q.Unlock()
 		close(ended)
@@ -157,19 +170,13 @@ func (q *commitQueue) beginSync(ctx context.Context, auto bool) (end func(), err
 		}
 		q.syncs = slices.DeleteFunc(q.syncs, func(c chan struct{}) bool { return c == ended })
 	}
-	for _, earlier := range before {
-		select {
-		case <-earlier:
-		case <-ctx.Done():
-			end()
-			return nil, kafka.ContextError(ctx)
-		}
-	}
-	return end, nil
 }
 
 // waitForCommits waits for all earlier commits.
 func (c *consumer) waitForCommits(ctx context.Context) error {
+	if err := c.awaitBackgroundCommit(ctx); err != nil { // it must stay the automatic commit that others wait for
+		return err
+	}
 	end, err := c.commitQueue.beginSync(ctx, true)
 	if err == nil {
 		end()

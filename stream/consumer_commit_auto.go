@@ -7,31 +7,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/broker"
-	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
-
-// maybeAutoCommit commits what earlier polls delivered, if CommitInterval has passed. After a storage failure a later
-// poll retries.
-func (c *consumer) maybeAutoCommit(ctx context.Context) error {
-	if !c.autoCommitEnabled() { // avoids reading the clock
-		return nil
-	}
-	c.commitDue.Store(false)
-	c.mu.Lock()
-	due := time.Since(c.mu.lastCommit) >= c.c.CommitInterval
-	c.mu.Unlock()
-	if !due {
-		return nil
-	}
-	err := c.autoCommit(ctx)
-	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || client.IsCommitRejected(err) {
-		// Keep reading: the error is temporary, the engine has reported it, and the next commit covers these offsets.
-		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
-		return nil
-	}
-	return err
-}
 
 // armCommitTimer starts the timer for the next automatic commit, unless it is running. The timer saves a loop from reading the
 // clock for each record, and ends a long wait for records in time for the commit. It is called when records are delivered; c.mu
@@ -125,12 +102,20 @@ func (c *consumer) autoCommit(ctx context.Context) error {
 		return nil
 	}
 	cs, err := c.commitAdvancedPositions(ctx)
-	if err == nil && len(c.c.Interceptors) > 0 && !c.forProcess {
-		c.commitQueue.callbacks.Settle() // OnCommit is called for earlier commits first
-		defer c.inInterceptor.Set()()    // this goroutine is polling or replacing the assignment
-		c.interceptCommit(cs)
+	c.interceptAutoCommit(c.takeUnreportedCommit())
+	if err == nil && !c.forProcess {
+		c.interceptAutoCommit(cs)
 	}
 	return err
+}
+
+// interceptAutoCommit calls OnCommit for an automatic commit, on the goroutine that is polling or replacing the assignment.
+func (c *consumer) interceptAutoCommit(cs []broker.Commit) {
+	if len(c.c.Interceptors) > 0 && len(cs) > 0 {
+		c.commitQueue.callbacks.Settle() // OnCommit is called for earlier commits first
+		defer c.inInterceptor.Set()()
+		c.interceptCommit(cs)
+	}
 }
 
 // commitPastMarkers marks the positions that have moved past markers or aborted records, so that the idle poll commits them in
@@ -169,38 +154,83 @@ func (c *consumer) hasUncommittedReset() bool {
 
 // commitAdvancedPositions performs the automatic commit and returns its offsets.
 func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit, error) {
-	select {
-	case c.autoCommitting <- struct{}{}:
-		defer func() { <-c.autoCommitting }()
-	case <-ctx.Done():
-		return nil, kafka.ContextError(ctx)
+	if err := c.autoCommitting.LockWithin(ctx); err != nil {
+		return nil, err
 	}
+	defer c.autoCommitting.Unlock()
 	end, err := c.commitQueue.beginSync(ctx, true) // earlier commits determine the committed offsets
 	if err != nil {
 		return nil, err
 	}
 	defer end()
+	taken, err := c.takePositions()
+	if err != nil {
+		return nil, err
+	}
+	return c.commitTaken(ctx, taken)
+}
+
+// takenPositions is what an automatic commit may commit.
+type takenPositions struct {
+	id      committer
+	offsets []broker.Commit
+	of      []*partitionConsumer // for each offset
+}
+
+// takePositions begins an automatic commit.
+func (c *consumer) takePositions() (taken takenPositions, _ error) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.mu.lastCommit = time.Now()
-	id := c.committer()
-	var cs []broker.Commit
+	taken.id = c.committer()
 	for _, pc := range c.mu.partitions {
 		if pc.pinned && c.mu.revokingIdle { // the loop body may still seek back
 			continue
 		}
-		o, due, err := c.autoCommitOffset(pc)
-		if isTransient(err) || errors.Is(err, kafka.ErrClosed) {
-			c.mu.Unlock()
+		o, ok, err := c.finishedOffset(pc)
+		if err := c.skipUnlessPassing(pc, err); err != nil {
+			return taken, err
+		}
+		if ok {
+			pc.earlyCommit.NoteCommit(o.Offset)
+			taken.offsets, taken.of = append(taken.offsets, o), append(taken.of, pc)
+		}
+	}
+	return taken, nil
+}
+
+// skipUnlessPassing returns err if it should fail the whole automatic commit. Any other error only leaves out the partition.
+func (c *consumer) skipUnlessPassing(pc *partitionConsumer, err error) error {
+	if err == nil || isTransient(err) || errors.Is(err, kafka.ErrClosed) {
+		return err
+	}
+	c.logSkippedCommit(pc.tp, err)
+	return nil
+}
+
+// advancedAmong returns the taken offsets that are above the committed ones.
+func (c *consumer) advancedAmong(taken takenPositions) (cs []broker.Commit, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, o := range taken.offsets {
+		pc := taken.of[i]
+		due, err := c.isAboveCommitted(pc, o.Offset)
+		if err := c.skipUnlessPassing(pc, err); err != nil {
 			return nil, err
 		}
-		if err != nil {
-			c.logSkippedCommit(pc.tp, err)
-		} else if due {
-			pc.earlyCommit.NoteCommit(o.Offset)
+		if due {
 			cs = append(cs, o)
 		}
 	}
-	c.mu.Unlock()
+	return cs, nil
+}
+
+// commitTaken ends an automatic commit, and returns its offsets. All earlier commits have ended.
+func (c *consumer) commitTaken(ctx context.Context, taken takenPositions) ([]broker.Commit, error) {
+	cs, err := c.advancedAmong(taken)
+	if err != nil {
+		return nil, err
+	}
 	// A partition that cannot be synced does not block the commit of the others. Reading it reports the error.
 	good := cs[:0]
 	for i, err := range broker.PrepareLogs(ctx, cs) {
@@ -217,7 +247,7 @@ func (c *consumer) commitAdvancedPositions(ctx context.Context) ([]broker.Commit
 	if len(good) == 0 {
 		return nil, nil
 	}
-	return good, c.sendCommit(ctx, id, good)
+	return good, c.sendCommit(ctx, taken.id, good)
 }
 
 // logSkippedCommit logs that an automatic commit omits a partition. Reading the partition reports the error.
@@ -225,8 +255,17 @@ func (c *consumer) logSkippedCommit(tp TopicPartition, err error) {
 	c.e.o.Logger.Warn("automatic commit skipped a partition", "group", c.c.Group, "partition", tp, "error", err)
 }
 
-// autoCommitOffset returns the offset for an automatic commit of pc, and whether one is due; c.mu is held.
-func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due bool, err error) {
+// needsAutoCommit reports whether an automatic commit would advance the offset of pc, or cannot tell; c.mu is held.
+func (c *consumer) needsAutoCommit(pc *partitionConsumer) bool {
+	o, due, err := c.finishedOffset(pc)
+	if due {
+		due, err = c.isAboveCommitted(pc, o.Offset)
+	}
+	return due || err != nil
+}
+
+// finishedOffset returns the offset for an automatic commit of pc, if it has one; c.mu is held.
+func (c *consumer) finishedOffset(pc *partitionConsumer) (o broker.Commit, ok bool, err error) {
 	if pc.position < 0 || pc.p.Topic().Deleted() {
 		return o, false, nil
 	}
@@ -245,13 +284,18 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 		o.Offset, o.LeaderEpoch = min(o.Offset, pc.resetTo), -1
 		pc.committed = unknownOffset // transactions change it without the consumer
 	}
+	return o, true, nil
+}
+
+// isAboveCommitted reports whether an automatic commit of the offset would advance that of pc; c.mu is held.
+func (c *consumer) isAboveCommitted(pc *partitionConsumer, offset int64) (bool, error) {
 	if pc.committed == unknownOffset {
 		if c.e.b.Transactions.WatchPendingOffset(c.c.Group, pc.p, c.waiter) != "" {
-			return o, false, nil // the committed offset is unknown until the transaction ends
+			return false, nil // the committed offset is unknown until the transaction ends
 		}
 		at, ok, err := c.e.b.Offsets.CommittedOffset(c.c.Group, pc.p)
 		if err != nil {
-			return o, false, err
+			return false, err
 		}
 		pc.committed = kafka.NoOffset
 		if ok {
@@ -262,10 +306,10 @@ func (c *consumer) autoCommitOffset(pc *partitionConsumer) (o broker.Commit, due
 	if c.c.Reset == ResetEarliest {
 		least = max(least, 0) // no need to commit 0: the next owner starts there anyway
 	}
-	if o.Offset <= least {
+	if offset <= least {
 		pc.resetTo = -1
-		return o, false, nil
+		return false, nil
 	}
 	_, end, _, err := pc.p.Bounds()
-	return o, o.Offset <= end, err
+	return err == nil && offset <= end, err
 }

@@ -386,12 +386,18 @@ func (c *consumer) leaveGroup() {
 }
 
 // unlockAndSendLeaves releases c.mu and then sends the pending leaves, which may wait for the disk.
-func (c *consumer) unlockAndSendLeaves() {
+func (c *consumer) unlockAndSendLeaves() { c.unlockAndSendLeavesWithin(context.Background()) }
+
+// unlockAndSendLeavesWithin is unlockAndSendLeaves, but stops waiting for a stalled disk when ctx ends. The leaves still take effect.
+func (c *consumer) unlockAndSendLeavesWithin(ctx context.Context) {
 	left := c.mu.member.pendingLeaves
 	c.mu.member.pendingLeaves = nil
 	c.mu.Unlock()
 	for _, id := range left {
-		c.sendLeave(id)
+		_ = c.e.b.Disk().Detach(ctx, func() error {
+			c.sendLeave(id)
+			return nil
+		})
 	}
 }
 

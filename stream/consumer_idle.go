@@ -46,9 +46,8 @@ func (c *consumer) beginSleep() bool {
 		if pc.fetchable() && pc.position < 0 { // the lookup of its offset has to be retried
 			return false
 		}
-		if c.autoCommitEnabled() && !uncommitted {
-			_, due, err := c.autoCommitOffset(pc)
-			uncommitted = due || err != nil
+		if c.autoCommitEnabled() && !uncommitted && c.mu.background.ended == nil { // a running commit wakes the poll at its end
+			uncommitted = c.needsAutoCommit(pc)
 		}
 		pc.closeCursor() // retention, recovery or the file budget may need the segment meanwhile
 		pc.closeBorrowed()

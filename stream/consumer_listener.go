@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -77,8 +78,8 @@ func (c *consumer) inCallback() bool {
 // remaining time when it fires.
 type pollActivity struct {
 	on            bool
-	last          time.Time // time of the last activity
-	progress      int       // completed loop iterations; each counts as a poll
+	last          diskwatch.Span // since the last activity
+	progress      int            // completed loop iterations; each counts as a poll
 	seen          int
 	lastPartition *partitionConsumer // partition of the last delivered record
 	inCallback    bool               // the running poll is in application code
@@ -92,7 +93,7 @@ const checksPerPollInterval = 8
 func (c *consumer) startPollTimer() {
 	if p := &c.mu.activity; !p.on {
 		p.on = true
-		p.last = time.Now()
+		p.last = c.e.b.Disk().Span(time.Now())
 		p.seen = p.progress
 		c.e.b.Wheel().Schedule(&c.pollTimer, c.c.MaxPollInterval/checksPerPollInterval)
 	}
@@ -107,8 +108,8 @@ func (c *consumer) stopPollTimer() {
 // recordPoll notes that the consumer has polled; c.mu is held.
 func (c *consumer) recordPoll() {
 	if p := &c.mu.activity; p.on {
-		p.last, p.seen = time.Now(), p.progress
-		c.busySince.Store(int64(p.last.Sub(c.created)))
+		p.last, p.seen = c.e.b.Disk().Span(time.Now()), p.progress
+		c.busySince.Store(int64(p.last.Began.Sub(c.created)))
 	}
 }
 
@@ -154,15 +155,14 @@ func (c *consumer) checkPollTimeout() {
 	}
 	c.mu.subscribedEnds.dropIfExpired()
 	if c.isPolling() || p.progress != p.seen { // polling, or making progress
-		p.last, p.seen = time.Now(), p.progress
+		p.last, p.seen = c.e.b.Disk().Span(time.Now()), p.progress
 	}
 	limit := c.c.MaxPollInterval
-	elapsed := time.Since(p.last)
-	if left := limit - elapsed; left > 0 {
+	if left := p.last.Left(limit); left > 0 {
 		c.e.b.Wheel().Schedule(&c.pollTimer, min(left, limit/checksPerPollInterval))
 		return
 	}
-	c.mu.member.evicted = c.reportPollTimeout(elapsed)
+	c.mu.member.evicted = c.reportPollTimeout(time.Since(p.last.Began))
 	c.loseAndLeaveGroup()
 }
 

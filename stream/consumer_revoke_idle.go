@@ -78,11 +78,7 @@ func (c *consumer) revokeIdleOnce() {
 		if pc == nil || pc.processing >= 0 || pc.pinned || !c.mu.inBody {
 			return true
 		}
-		if !c.autoCommitEnabled() {
-			return false
-		}
-		_, uncommitted, err := c.autoCommitOffset(pc)
-		return uncommitted || err != nil
+		return c.autoCommitEnabled() && c.needsAutoCommit(pc)
 	})
 	m := &c.mu.member
 	if m.givenUp == nil {

@@ -48,6 +48,8 @@ type Engine struct {
 	killed       atomic.Bool     // see harness.Kill
 	isTakenOver  atomic.Bool     // the engine is closing because another instance takes over
 
+	backgroundCommits sync.Map // those that are running: backgroundCommit.ended → the name of the group
+
 	mu struct {
 		sync.Mutex
 		closed    bool

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
@@ -30,14 +31,34 @@ func (e *Engine) Explain(ctx context.Context, group string, partitions ...TopicP
 	for _, tp := range partitions {
 		only[tp] = true
 	}
-	wanted := func(tp TopicPartition) bool { return len(only) == 0 || only[tp] }
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type answer struct {
+		explanations []Explanation
+		err          error
+	}
+	disk := e.b.Disk()
+	found, hasAnswered := diskwatch.Ask(disk, func() (a answer) {
+		a.explanations, a.err = admin{e}.explain(ctx, group, func(tp TopicPartition) bool { return len(only) == 0 || only[tp] })
+		return a
+	})
+	if !hasAnswered {
+		return []Explanation{{Partition: -1, Text: disk.Err().Error() + ", and more cannot be said without it"}}, nil
+	}
+	if _, stall := e.b.DiskHealth(); stall != nil {
+		for i, x := range found.explanations {
+			found.explanations[i].Text = stall.Error() + "; " + x.Text
+		}
+	}
+	return found.explanations, found.err
+}
 
-	a := admin{e}
+func (a admin) explain(ctx context.Context, group string, wanted func(TopicPartition) bool) ([]Explanation, error) {
 	out, err := a.explainDelivery(ctx, group, wanted)
 	if err != nil {
 		return out, err
 	}
-	e.explainForwarder(group, out)
+	a.e.explainForwarder(group, out)
 	a.explainFull(ctx, group, out)
 	return out, a.explainKept(ctx, out)
 }
@@ -150,7 +171,7 @@ func (c *consumer) explainSnapshot() (memberID string, v consumerSnapshot) {
 		v.evictedAs = e.Member
 	}
 	if !c.isPolling() {
-		v.lastPoll = c.mu.activity.last
+		v.lastPoll = c.mu.activity.last.Began
 	}
 	for _, t := range c.mu.partitions {
 		start := t.assignedEnd.offset

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -23,6 +24,9 @@ type Metrics struct {
 	SyncTime time.Duration
 	// SyncTimes has the duration of each of those syncs.
 	SyncTimes Histogram
+	// DiskStall is for how long operations have been waiting for the disk without any progress. It is 0 until that has lasted 5 s.
+	// DiskStallTime is the total length of such stalls, including the current one.
+	DiskStall, DiskStallTime time.Duration
 	// PartitionStates counts the partitions in each state, as Admin.Health lists them. So a failed metadata store
 	// counts as one in PartitionFailed.
 	PartitionStates map[PartitionState]int
@@ -41,7 +45,7 @@ type Metrics struct {
 	// Ready, Oldest and OldestReady are estimates, with the same accuracy as LagMetrics.
 	Queues map[string]QueueMetrics
 	// Err is the first reason why figures are missing or too low, such as ErrClosed or ErrMetaFailed. The counters and
-	// histograms are always complete.
+	// histograms are complete, except that a stalled disk may leave out all of Groups, Queues, Producers or Processors.
 	Err error
 	// JobKinds has the attempts at jobs by queue and by HeaderKind. Beyond 256 kinds in a queue, the rest count as
 	// "(other)". A cluster reports none.
@@ -155,23 +159,58 @@ func (m *ProducerMetrics) add(o ProducerMetrics) {
 
 // Metrics returns a snapshot. It neither opens a log nor reads one, so its cost grows with the number of partitions in
 // use and of committed offsets, but not with the number of records or jobs. It briefly locks each group, each queue,
-// and each partition of each producer.
+// and each partition of each producer. If a stalled disk keeps one of those locked, Metrics returns without it, and sets Err.
 func (e *Engine) Metrics() Metrics {
-	c := e.b.Counts()
+	c, disk := e.b.Counts(), e.b.Disk()
+	now := time.Now()
 	m := Metrics{
-		At: time.Now(), Topics: c.Topics, Partitions: c.Partitions,
+		At: now, Topics: c.Topics, Partitions: c.Partitions,
 		AppendedBatches: c.Batches, AppendedRecords: c.Records, AppendedBytes: c.Bytes,
 		Syncs: c.Syncs, SyncTime: c.SyncTime, SyncTimes: c.SyncTimes, OffsetsClamped: c.Clamped,
 		Remote: e.remoteMetrics(), Outboxes: e.outboxes.All(), SkippedRecords: e.notices.Skipped(),
-		Processors: client.ProcessorMetrics[ProcessorMetrics](context.Background(), &e.processors),
 	}
-	var groupsErr error
-	m.Groups, groupsErr = e.groupMetrics()
+	// Each part fills a snapshot of its own, since it may finish after this call has returned.
+	measure := func(fill func(*Metrics) error) Metrics {
+		part, hasAnswered := diskwatch.Ask(disk, func() Metrics {
+			part := Metrics{At: now}
+			part.Err = fill(&part)
+			return part
+		})
+		if !hasAnswered {
+			part.Err = disk.Err()
+		}
+		m.Err = cmp.Or(m.Err, part.Err)
+		return part
+	}
+	m.Processors = measure(e.measureProcessors).Processors
+	m.Groups = measure(e.measureGroups).Groups
 	m.Forwarders = e.forwarderMetrics(m.Groups)
-	queuesErr := e.measureQueues(&m)
-	diskErr := e.measureDisk(&m)
-	m.Err = cmp.Or(groupsErr, queuesErr, diskErr)
+	queues := measure(e.measureQueues)
+	m.Queues, m.JobKinds = queues.Queues, queues.JobKinds
+	sizes := measure(e.measureDisk)
+	m.ByTopic, m.PartitionStates = sizes.ByTopic, sizes.PartitionStates
+	m.DiskBytes, m.FreeBytes = sizes.DiskBytes, sizes.FreeBytes
+	m.CapacityBytes = sizes.CapacityBytes
+	m.Producers = measure(e.measureProducers).Producers
 
+	m.DiskStall, m.DiskStallTime = disk.Stalls()
+	if m.DiskStall > 0 && m.PartitionStates == nil {
+		m.PartitionStates = map[PartitionState]int{PartitionStalled: m.Partitions}
+	}
+	return m
+}
+
+func (e *Engine) measureProcessors(m *Metrics) error {
+	m.Processors = client.ProcessorMetrics[ProcessorMetrics](context.Background(), &e.processors)
+	return nil
+}
+
+func (e *Engine) measureGroups(m *Metrics) (err error) {
+	m.Groups, err = e.groupMetrics()
+	return err
+}
+
+func (e *Engine) measureProducers(m *Metrics) error {
 	e.mu.Lock()
 	m.Producers = maps.Clone(e.mu.past)
 	clients := slices.Collect(maps.Keys(e.mu.clients))
@@ -187,5 +226,5 @@ func (e *Engine) Metrics() Metrics {
 		sum.At = m.At
 		m.Producers[name] = sum
 	}
-	return m
+	return nil
 }

@@ -30,7 +30,7 @@ func (e *Engine) measureDisk(m *Metrics) error {
 	m.CapacityBytes = space.Capacity
 
 	m.PartitionStates = map[PartitionState]int{
-		PartitionOK: 0, PartitionDiskFull: 0, PartitionDamaged: 0, PartitionFailed: 0,
+		PartitionOK: 0, PartitionDiskFull: 0, PartitionDamaged: 0, PartitionFailed: 0, PartitionStalled: 0,
 		PartitionDeleting: len(e.b.Catalog.FailedDeletions()),
 	}
 	if e.b.MetaFailure() != nil {

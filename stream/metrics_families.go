@@ -24,8 +24,12 @@ func (metricsInside) Families(m Metrics) []backend.MetricFamily {
 	m.addKnown(engine, queues)
 
 	disk := newMetricTable("runnel_disk_", Metrics.diskRows)
+	stalls := newMetricTable("runnel_disk_", Metrics.stallRows)
 	if m.PartitionStates != nil { // a cluster and a closed engine do not know, and 0 would mislead
-		disk.add(m)
+		stalls.add(m)
+		if m.ByTopic != nil || m.DiskStall == 0 { // a stall may hide the sizes
+			disk.add(m)
+		}
 	}
 	fileSystem := newMetricTable("runnel_disk_", Metrics.fileSystemRows)
 	if m.CapacityBytes > 0 {
@@ -62,7 +66,7 @@ func (metricsInside) Families(m Metrics) []backend.MetricFamily {
 		kinds.addEach(m.JobKinds[queue], labelValue(queue))
 	}
 
-	return slices.Concat(engine.families, disk.families, fileSystem.families, states.families, topics.families,
+	return slices.Concat(engine.families, disk.families, stalls.families, fileSystem.families, states.families, topics.families,
 		groups.families, lags.families, skips.families, producers.families, queues.families, kinds.families, remote.families,
 		standby.families, outboxFamilies(m.Outboxes), processorFamilies(m.Processors, m.At), forwarderFamilies(m.Forwarders))
 }
@@ -181,6 +185,13 @@ func skipRows(offsets int64) []metricRow {
 
 func (m Metrics) diskRows() []metricRow {
 	return []metricRow{gauge("used_bytes", "Size of all topics, the metadata and the journal.", float64(m.DiskBytes))}
+}
+
+func (m Metrics) stallRows() []metricRow {
+	return []metricRow{
+		gauge("stall_seconds", "Time for which the disk has made no progress, once that is 5 s, else 0.", m.DiskStall.Seconds()),
+		counter("stalled_seconds_total", "Time of all such stalls.", m.DiskStallTime.Seconds()),
+	}
 }
 
 func (m Metrics) fileSystemRows() []metricRow {

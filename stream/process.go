@@ -98,7 +98,7 @@ func (e *Engine) Process(
 		Driver: driver, Turns: terms.Turns, DrainTimeout: c.DrainTimeout, OnTxnEnd: c.OnTxnEnd,
 		Logger: e.o.Logger, Notices: &e.notices, Group: c.Consumer.Group, ID: kafka.Printable(c.Producer.TransactionalID),
 		MaxRecords: client.PollLimit(c.MaxRecords), TxnTimeout: cmp.Or(c.Producer.TransactionTimeout, txn.DefaultTimeout),
-		MaxPollInterval: driver.consumer.c.MaxPollInterval,
+		MaxPollInterval: driver.consumer.c.MaxPollInterval, Disk: e.b.Disk(),
 	}
 	return loop.Run(ctx)
 }

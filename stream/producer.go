@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/bound"
 	"github.com/runnelmq/runnel/internal/broker"
@@ -74,7 +75,9 @@ type producer struct {
 
 // NewProducer returns a producer of this engine.
 func (e *Engine) NewProducer(ctx context.Context, c ProducerConfig) (Producer, error) {
-	p, err := e.newProducer(usercode.OrBackground(ctx), c)
+	ctx = usercode.OrBackground(ctx)
+	p, err := diskwatch.Result(ctx, e.b.Disk(), func() (*producer, error) { return e.newProducer(ctx, c) },
+		func(p *producer) { _ = p.Close(context.Background()) })
 	if err == nil {
 		err = e.register(p)
 	}
@@ -212,8 +215,9 @@ func (p *producer) flush(ctx context.Context) error {
 // awaitBatches sends all buffered records and waits for their outcomes, but not for their callbacks.
 func (p *producer) awaitBatches(ctx context.Context) error {
 	var c syncCall
-	p.prepareBuffered(p.eachPartition)
-	p.eachPartition(func(pp *partitionProducer) { p.flushPartition(pp, &c) })
+	if err := p.flushPartitions(ctx, p.eachPartition, &c); err != nil {
+		return kafka.Certain(err) // each record gets its own outcome
+	}
 	return c.wait(ctx)
 }
 

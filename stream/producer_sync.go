@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -45,6 +46,14 @@ func (p *producer) sendSync(ctx context.Context, r *Record, rec *Receipt) error 
 	if err != nil {
 		return p.rejectRecord(err)
 	}
+	if p.mayWaitForDisk(pp) && p.c.TransactionalID == "" && p.canDetach(ctx) {
+		*rec, err = p.sendDetached(ctx, pp, r, ticket)
+		return err
+	}
+	return p.sendSyncTo(ctx, pp, r, ticket, rec)
+}
+
+func (p *producer) sendSyncTo(ctx context.Context, pp *partitionProducer, r *Record, ticket bound.Ticket, rec *Receipt) (err error) {
 	pp.mu.Lock()
 	if a := pp.mu.acc; (a != nil && !a.idle()) || (p.e.b.Injection.Faults != nil && p.mayDelay(pp)) {
 		pp.mu.Unlock()
@@ -164,7 +173,9 @@ func (p *producer) sendBuffered(ctx context.Context, pp *partitionProducer, r *R
 
 // cancelCall fails the call's records that have not been appended.
 func (p *producer) cancelCall(pp *partitionProducer, c *syncCall, err error) {
-	pp.mu.Lock()
+	if !p.lockUnlessStalled(pp) {
+		return // they fail before their append, since the call's context has ended
+	}
 	defer pp.mu.Unlock()
 	pp.mu.acc.eachBuffered(func(b *producerBatch) {
 		for i := range b.entries {
@@ -232,6 +243,9 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 		var ticket bound.Ticket
 		pp, err := p.partitionFor(ctx, r, &c.bounds, &ticket)
 		if err == nil {
+			err = p.awaitPartition(ctx, pp, r, &ticket)
+		}
+		if err == nil {
 			err = p.bufferRecord(ctx, pp, r, batchEntry{call: c, index: int32(i)}, ticket)
 		}
 		if err != nil {
@@ -251,15 +265,12 @@ func (p *producer) produceAll(ctx context.Context, rs []Record, out []Result) ([
 	}
 	ctx, end := p.e.b.Injection.Expire(ctx)
 	defer end()
-	p.prepareBuffered(func(visit func(*partitionProducer)) {
+	eachUsed := func(visit func(*partitionProducer)) {
 		for _, pp := range pps {
 			visit(pp)
 		}
-	})
-	for _, pp := range pps {
-		p.flushPartition(pp, nil)
 	}
-	if err := c.wait(ctx); err != nil {
+	if err := cmp.Or(kafka.Certain(p.flushPartitions(ctx, eachUsed, nil)), c.wait(ctx)); err != nil {
 		err = p.failTxn(err)
 		for _, pp := range pps {
 			p.cancelCall(pp, c, err)

@@ -279,6 +279,9 @@ func (tx *transaction) sendOffsets(ctx context.Context, id group.Identity, cs []
 	if len(cs) == 0 {
 		return nil
 	}
+	if err := tx.p.e.awaitBackgroundCommits(ctx, id.Group); err != nil {
+		return tx.offsetsError(err)
+	}
 	tx.markUsed()
 	err := tx.p.e.b.Transactions.CommitOffsetsInTxn(ctx, tx.p.c.TransactionalID, tx.id, id, cs)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
@@ -138,7 +139,9 @@ func (e *Engine) joinQueue(ctx context.Context, c *QueueConfig, options member.O
 	options.Rate = c.Rate
 	options.Prioritize = c.Prioritize
 	options.FromGroup = c.FromGroup
-	member, err := e.b.Queues().Join(ctx, c.Group, settings, options)
+	name := c.Group
+	member, err := diskwatch.Result(ctx, e.b.Disk(), func() (*queue.Member, error) { return e.b.Queues().Join(ctx, name, settings, options) },
+		func(member *queue.Member) { member.Leave() })
 	if err != nil {
 		return nil, err
 	}

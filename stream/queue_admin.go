@@ -219,7 +219,12 @@ func (a admin) queueInfo(name string, d queue.Stats) GroupInfo {
 
 // explainQueue explains the wanted partitions of a queue, and its missing topics.
 func (a admin) explainQueue(ctx context.Context, q *queue.Queue, wanted func(TopicPartition) bool) (out []Explanation, err error) {
-	d, err := q.StatsAfterBacklog(ctx)
+	var d queue.Stats
+	if a.e.b.Disk().IsSilent() { // new records would have to be synced first
+		d, err = q.Stats(stats.FromStore)
+	} else {
+		d, err = q.StatsAfterBacklog(ctx)
+	}
 	for _, topic := range d.Missing {
 		out = append(out, Explanation{TopicPartition{Topic: topic}, "", "there is no topic of this name"})
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -26,6 +27,7 @@ const (
 type Options struct {
 	Store  *meta.Store
 	Wheel  *wheel.Wheel
+	Disk   *diskwatch.Watch // no transaction times out for its silences; it may be nil
 	Logger *slog.Logger
 	Logs   Logs
 	// Now is the wall clock in ms.

@@ -158,12 +158,9 @@ func (t *txn) endWith(ctx context.Context, commit, bump bool, alsoWrite func(*me
 }
 
 // prepareCommit makes sure that the transaction's records are durable no later than the batch of its decision. It waits
-// only until the transaction times out, so that a hung disk cannot block the abort.
+// only until the transaction times out, so that a log that never syncs cannot block the abort.
 func (t *txn) prepareCommit(ctx context.Context, decision *meta.Batch) error {
-	t.mu.Lock()
-	left := t.timeout() - time.Since(t.mu.began)
-	t.mu.Unlock()
-	bounded, cancel := t.withTimeout(ctx, left)
+	bounded, cancel := t.untilTimeout(ctx)
 	defer cancel()
 
 	if t.abortCause == nil {
@@ -182,16 +179,33 @@ func (t *txn) prepareCommit(ctx context.Context, decision *meta.Batch) error {
 	return nil
 }
 
+// untilTimeout returns a context that also ends when the open transaction times out. t.busy is held.
+func (t *txn) untilTimeout(ctx context.Context) (context.Context, func()) {
+	began, timeout := t.mu.began, t.timeout()
+	return t.withTimeLeft(ctx, func() time.Duration { return began.Left(timeout) })
+}
+
 // withTimeout is like context.WithTimeout, but uses the timing wheel.
 func (t *txn) withTimeout(ctx context.Context, d time.Duration) (context.Context, func()) {
+	deadline := time.Now().Add(d)
+	return t.withTimeLeft(ctx, func() time.Duration { return time.Until(deadline) })
+}
+
+// withTimeLeft returns a context that also ends once left is no longer positive.
+func (t *txn) withTimeLeft(ctx context.Context, left func() time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	late := wheel.NewTimer(func() {
+	late := new(wheel.Timer)
+	late.Init(func() {
+		if d := left(); d > 0 && ctx.Err() == nil {
+			t.options.Wheel.Schedule(late, d)
+			return
+		}
 		cancel(fmt.Errorf("%w: transactional id %s", kafka.ErrTimeout, kafka.Printable(t.name)))
 	})
-	t.options.Wheel.Schedule(late, d)
+	t.options.Wheel.Schedule(late, left())
 	return ctx, func() {
-		t.options.Wheel.Cancel(late)
 		cancel(nil)
+		t.options.Wheel.Cancel(late)
 	}
 }
 
@@ -425,7 +439,7 @@ func (t *txn) onTimeout() {
 		err := t.resolveDoubt()
 		t.mu.Lock()
 		open := t.mu.state == Ongoing
-		left := t.timeout() - time.Since(t.mu.began)
+		left := t.mu.began.Left(t.timeout())
 		t.mu.Unlock()
 		if err == errEvicted || !open {
 			// The transaction has ended since the timer was set.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -63,7 +64,7 @@ type txn struct {
 		stored     meta.Txn               // as in the store
 		partitions []meta.PartitionID     // of the open transaction
 		offsets    map[Offset]meta.Offset // that it will commit
-		began      time.Time              // its timeout counts from here; a restart resets it
+		began      diskwatch.Span         // its timeout counts from here; a restart resets it
 		started    int64                  // its start by the wall clock, in ms
 	}
 	timeoutTimer wheel.Timer // runs onTimeout
@@ -108,7 +109,7 @@ func (t *txn) load(stored meta.Txn) {
 	case t.mu.state == Ongoing:
 		t.mu.partitions = stored.Partitions
 		t.beganIn = stored.Incarnation
-		t.mu.began = time.Now()
+		t.mu.began = t.options.Disk.Span(time.Now())
 		t.mu.started = stored.Started
 		t.options.Wheel.Schedule(&t.timeoutTimer, t.timeout())
 		t.coordinator.setOwnerLocked(stored.ProducerID, t)
@@ -225,7 +226,7 @@ func (t *txn) begin() {
 	t.mu.state = Ongoing
 	t.mu.partitions = nil
 	t.mu.offsets = nil
-	t.mu.began = time.Now()
+	t.mu.began = t.options.Disk.Span(time.Now())
 	t.mu.started = t.options.Now()
 	t.options.Wheel.Schedule(&t.timeoutTimer, t.timeout())
 }

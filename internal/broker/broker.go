@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/copies/backup"
 	"github.com/runnelmq/runnel/internal/copies/replica"
@@ -68,6 +70,7 @@ type Broker struct {
 
 	o    Options
 	lock io.Closer
+	disk *diskwatch.Watch
 	meta *meta.Store
 	// journal is nil in a read-only broker and in plain memory.
 	journal  *journal.Journal
@@ -114,19 +117,19 @@ type Broker struct {
 func newBroker(o Options) *Broker {
 	b := &Broker{
 		o: o, syncs: make(chan struct{}, maxSyncs), fileShare: vfs.NewFileShare(o.FS),
-		logEvents: o.logEvents(),
+		logEvents: o.logEvents(), disk: o.FS.Watch(),
 	}
 	b.files = log.NewSharedFileBudget(b.fileShare, b.flusher.scheduleFileChecks)
 	b.Servers = &Servers{b: b}
 	b.Transactions = &Transactions{b: b}
-	b.Producers = &Producers{b: b}
+	b.Producers = &Producers{b: b, names: namedProducers{Mutex: make(chans.Mutex, 1)}}
 	b.GroupAdmin = &GroupAdmin{b: b}
 	b.Offsets = &Offsets{b: b}
 	b.Subscriptions = &Subscriptions{b: b}
 	b.QueueAdmin = &QueueAdmin{b: b}
 	b.Backups = &Backups{b: b, turn: make(chan struct{}, 1), writableFS: o.FS}
 	b.Verifier = &Verifier{b: b}
-	b.Catalog = &Catalog{b: b}
+	b.Catalog = &Catalog{b: b, admin: make(chans.Mutex, 1)}
 	b.Remote = &Remote{b: b}
 	b.Injection.b = b
 	b.cleanup.b = b
@@ -140,6 +143,7 @@ func Open(o Options) (*Broker, error) { return OpenContext(context.Background(),
 
 // OpenContext opens the directory like Open. When ctx ends, it stops waiting for other instances and for the remote store.
 func OpenContext(ctx context.Context, o Options) (*Broker, error) {
+	o.FS.Watch().LogTo(o.Logger)
 	if o.ReadOnly {
 		return openReadOnly(o)
 	}
@@ -269,6 +273,9 @@ func (b *Broker) Close() error {
 	b.cleaner.stop() // first: it may be in a long compaction
 	b.Servers.closeAll()
 	b.queues.Close()
+	if b.Injection.VirtualTime.Load() { // that time would stand still while Lock waits for a call that a test has stalled
+		b.disk.AwaitIdle()
+	}
 	b.lifecycle.Lock()
 	if b.lifecycle.closed {
 		b.lifecycle.Unlock()

@@ -15,7 +15,7 @@ import (
 // newCoordinator returns the coordinator of the groups that meta keeps.
 func (b *Broker) newCoordinator() (*group.Coordinator, error) {
 	return group.New(group.Options{
-		Store: b.meta, Wheel: b.wheel, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b.Catalog},
+		Store: b.meta, Wheel: b.wheel, Disk: b.disk, Logger: b.o.Logger, Now: b.clock.millis, Topics: groupTopics{b.Catalog},
 		CheckName: b.QueueAdmin.CheckNotQueue, LeaderEpoch: b.epoch.Load,
 	})
 }
@@ -172,7 +172,7 @@ func (of *Offsets) commitFenced(ctx context.Context, id group.Identity, cs []Com
 	}); err != nil {
 		return err
 	}
-	return wait()
+	return of.b.disk.Detach(ctx, wait)
 }
 
 // PrepareLogs makes sure that each log will be durable up to its offset by the time the commit is durable. If a log has few unsynced

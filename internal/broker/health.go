@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -116,8 +117,22 @@ func (p *Partition) Health() (kafka.PartitionState, error) {
 	}
 	p.health.Lock()
 	defer p.health.Unlock()
-	return kafka.PartitionState(p.state.Load()), p.health.err
+	if state := kafka.PartitionState(p.state.Load()); state != kafka.PartitionOK {
+		return state, p.health.err
+	}
+	return p.b.DiskHealth()
 }
+
+// DiskHealth returns the state of a partition that has no trouble of its own.
+func (b *Broker) DiskHealth() (kafka.PartitionState, error) {
+	if b.disk.IsStalled() {
+		return kafka.PartitionStalled, b.disk.Err()
+	}
+	return kafka.PartitionOK, nil
+}
+
+// Disk returns the watch of the engine's disk.
+func (b *Broker) Disk() *diskwatch.Watch { return b.disk }
 
 // MetaFailure returns why the metadata store is offline, which matches kafka.ErrMetaFailed, or nil if it works.
 func (b *Broker) MetaFailure() error { return b.meta.Err() }

@@ -65,7 +65,8 @@ func (h queueHost) Estimate(id meta.PartitionID, from, to int64) (records, first
 // of the size, and the first such error is returned.
 func (t *Topic) Measure(states map[kafka.PartitionState]int) (bytes int64, err error) {
 	used := t.UsedPartitions()
-	states[kafka.PartitionOK] += t.PartitionCount() - len(used)
+	ofUnused, _ := t.b.DiskHealth()
+	states[ofUnused] += t.PartitionCount() - len(used)
 	for _, p := range used {
 		state, _ := p.Health()
 		states[state]++

@@ -8,6 +8,7 @@ import (
 	"math"
 	"sync"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/batch"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -36,7 +37,7 @@ const SequenceHeader = "runnel.seq"
 
 // namedProducers holds the named producers opened in this run of the engine.
 type namedProducers struct {
-	sync.Mutex
+	chans.Mutex
 	byName map[string]*NamedProducer
 }
 

@@ -21,9 +21,12 @@ func (b *Broker) Prepare(partitions []*Partition) {
 	if len(partitions) < 2 || b.openedLogs.Load()+int64(len(partitions)) <= FewLogs {
 		return
 	}
-	forEachParallel(partitions, ManyLogsAtOnce, func(p *Partition) {
-		if f, err := p.Log(); err == nil {
-			_ = f.l.Prepare()
-		}
-	})
+	forEachParallel(partitions, ManyLogsAtOnce, (*Partition).Prepare)
+}
+
+// Prepare makes the partition ready for its first append; see Broker.Prepare.
+func (p *Partition) Prepare() {
+	if f, err := p.Log(); err == nil {
+		_ = f.l.Prepare()
+	}
 }

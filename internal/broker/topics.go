@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
@@ -24,7 +25,7 @@ const MaxPartitions = 1_000_000
 type Catalog struct {
 	b *Broker
 	// admin is held by calls that change topics, one at a time. Taken before topics.
-	admin  sync.Mutex
+	admin  chans.Mutex
 	looks  throttle // of FollowWriterIfDue
 	topics struct {
 		sync.RWMutex

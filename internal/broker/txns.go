@@ -12,6 +12,7 @@ import (
 	"github.com/runnelmq/runnel/log"
 	"github.com/runnelmq/runnel/txn"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
@@ -32,7 +33,7 @@ type Transactions struct {
 // newTxnCoordinator returns the coordinator of the transactions that meta knows.
 func (ts *Transactions) newTxnCoordinator(unclean bool) (*txn.Coordinator, error) {
 	return txn.New(txn.Options{
-		Store: ts.b.meta, Wheel: ts.b.wheel, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis,
+		Store: ts.b.meta, Wheel: ts.b.wheel, Disk: ts.b.disk, Logger: ts.b.o.Logger, Logs: txnLogs{ts.b}, Now: ts.b.clock.millis,
 		NewProducerID: ts.b.Producers.ids.Next, FirstProducerID: ts.b.restored.UnknownProducers,
 		Epoch: ts.b.epoch.Load, Unclean: unclean, Decided: ts.wakeUnstable,
 	})
@@ -240,11 +241,17 @@ func (ts *Transactions) EndTxn(ctx context.Context, r txn.EndRequest) (next txn.
 }
 
 func (ts *Transactions) endTxn(ctx context.Context, r txn.EndRequest) (next txn.Producer, err error) {
-	if err := ts.b.beginWriteCall(); err != nil {
-		return txn.Producer{}, err
+	end := func() (txn.Producer, error) {
+		if err := ts.b.beginWriteCall(); err != nil {
+			return txn.Producer{}, err
+		}
+		defer ts.b.endCall()
+		return ts.coordinator.End(ctx, r)
 	}
-	defer ts.b.endCall()
-	return ts.coordinator.End(ctx, r)
+	if r.AlsoWrite != nil { // it must not be called after the caller has left
+		return end()
+	}
+	return diskwatch.Result(ctx, ts.b.disk, end, nil)
 }
 
 // LeaveTxn aborts the open transaction of a local producer that closes; see txn.Coordinator.Leave.
@@ -252,8 +259,10 @@ func (ts *Transactions) LeaveTxn(ctx context.Context, id string, producer txn.Pr
 	if err := ts.b.beginWriteCall(); err != nil {
 		return err
 	}
-	defer ts.b.endCall()
-	return ts.coordinator.Leave(ctx, id, producer)
+	return ts.b.disk.Detach(ctx, func() error {
+		defer ts.b.endCall()
+		return ts.coordinator.Leave(ctx, id, producer)
+	})
 }
 
 // Txns describes all transactional ids, in order. A read-only broker returns kafka.ErrLocked if another engine holds

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/callctx"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -71,6 +72,7 @@ type Process struct {
 	IsOnCluster bool
 	Logger      *slog.Logger
 	Notices     *Notices
+	Disk        *diskwatch.Watch // the engine's, whose silences do not count as the time of a call; nil on a cluster
 	Group       string
 	ID          string // the transactional id, for the logger
 

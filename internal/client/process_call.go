@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -104,8 +105,8 @@ func (p *Process) callFunction(records int) (c call, failure error) {
 		earliest = time.Now().Add(longCall)
 	}
 	pollLimit := kafka.SaturatingAdd(p.MaxPollInterval, p.MaxPollInterval/evictionDelay)
-	txnClock := &deadline{name: "TransactionTimeout", limit: p.TxnTimeout, earliest: earliest, end: end}
-	pollClock := &deadline{name: "MaxPollInterval", limit: pollLimit, earliest: earliest, end: end}
+	txnClock := &deadline{name: "TransactionTimeout", limit: p.TxnTimeout, earliest: earliest, end: end, disk: p.Disk}
+	pollClock := &deadline{name: "MaxPollInterval", limit: pollLimit, earliest: earliest, end: end, disk: p.Disk}
 	defer txnClock.stop() // also if the function panics
 	defer pollClock.stop()
 
@@ -145,10 +146,11 @@ type deadline struct {
 	limit    time.Duration // start raises it, if it would end before earliest
 	earliest time.Time
 	end      context.CancelCauseFunc
+	disk     *diskwatch.Watch
 
-	first sync.Once
-	began time.Time
-	timer *time.Timer
+	first  sync.Once
+	began  diskwatch.Span
+	cancel func() bool // nil until it has started
 }
 
 func (d *deadline) err() error { return fmt.Errorf("%w: %s has passed", kafka.ErrTxnAborted, d.name) }
@@ -156,9 +158,9 @@ func (d *deadline) err() error { return fmt.Errorf("%w: %s has passed", kafka.Er
 // start starts the timer, unless it has been started or stopped before. It may be called on any goroutine.
 func (d *deadline) start() {
 	d.first.Do(func() {
-		d.began = time.Now()
-		d.limit = max(d.limit, d.earliest.Sub(d.began))
-		d.timer = time.AfterFunc(d.limit, func() { d.end(d.err()) })
+		d.began = d.disk.Span(time.Now())
+		d.limit = max(d.limit, d.earliest.Sub(d.began.Began))
+		d.cancel = d.began.AfterFunc(d.limit, func() { d.end(d.err()) })
 	})
 }
 
@@ -166,9 +168,11 @@ func (d *deadline) start() {
 // deadline has not ended the context and never will.
 func (d *deadline) stop() time.Duration {
 	d.first.Do(func() {})
-	if d.timer == nil {
+	switch {
+	case d.cancel == nil:
 		return 0
+	case !d.cancel():
+		return max(d.began.Elapsed(), d.limit)
 	}
-	d.timer.Stop()
-	return time.Since(d.began)
+	return d.began.Elapsed()
 }

@@ -126,9 +126,31 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	if safe := usercode.SafeError(err); asksForOutcome(safe) {
 		err = safe
 	}
+	err = SpareIfStalled(ctx, err)
 	ack = ackFor(err)
 	returned = true
 	return false
+}
+
+// IsHeldUpByDisk reports whether a stall of the engine's disk is the likely reason if a handler runs out of time. ctx is the handler's.
+func IsHeldUpByDisk(ctx context.Context) bool {
+	lease, ok := LeaseOf[interface{ IsHeldUpByDisk() bool }](ctx)
+	return ok && lease.IsHeldUpByDisk()
+}
+
+// SpareIfStalled returns a handler's error, changed to use no attempt if the handler has timed out because the disk was stalled.
+func SpareIfStalled(ctx context.Context, err error) error {
+	if err == nil || !IsHeldUpByDisk(ctx) || kafka.IsRejection(err) || kafka.UsesNoAttempt(err) {
+		return err
+	}
+	if ctx.Err() != context.DeadlineExceeded && !isAny(err, context.DeadlineExceeded, kafka.ErrTimeout) {
+		return err
+	}
+	spared := &kafka.Delayed{IsSpared: true, Err: fmt.Errorf("the disk was stalled, so this attempt does not count: %w", err)}
+	if delayed, ok := errors.AsType[*kafka.Delayed](err); ok {
+		spared.Delay = delayed.Delay
+	}
+	return spared
 }
 
 // asksForOutcome reports whether err is more than a plain failure.

@@ -18,6 +18,8 @@ const (
 	PartitionFailed
 	// PartitionDeleting belongs to a deleted topic, and its directory could not be removed yet. Removal is retried.
 	PartitionDeleting
+	// PartitionStalled is what Health shows in place of PartitionOK while the disk is stalled. No partition stores this state.
+	PartitionStalled
 )
 
 func (s PartitionState) String() string {
@@ -32,6 +34,8 @@ func (s PartitionState) String() string {
 		return "failed"
 	case PartitionDeleting:
 		return "deleting"
+	case PartitionStalled:
+		return "stalled"
 	}
 	return fmt.Sprintf("PartitionState(%d)", int32(s))
 }

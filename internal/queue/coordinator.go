@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
@@ -42,6 +43,7 @@ type Options struct {
 	Store    *meta.Store
 	Host     Host
 	Wheel    *wheel.Wheel
+	Disk     *diskwatch.Watch // see clock.Clock
 	Logger   *slog.Logger
 	Now      func() int64 // wall clock in ms
 	ReadOnly bool
@@ -82,6 +84,7 @@ type Coordinator struct {
 func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{options: o, admin: make(chans.Mutex, 1)}
 	c.clock = clock.New(o.Wheel, o.Now, o.NowIsSteady)
+	c.clock.Disk = o.Disk
 	c.mu.queues = map[string]*Queue{}
 	c.mu.byTopic = map[string][]*Queue{}
 	c.mu.limits = ledger.DefaultLimits

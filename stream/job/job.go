@@ -33,8 +33,8 @@ func (j *Job[A]) currentAttempt(ctx context.Context) *attempt {
 // Finish accepts the job, keeps its result as JSON and produces the next records, all or nothing; see stream.Delivery.Finish. With a nil
 // result, the job has no result. Records for the queue's own topics get their partitions as in Enqueue.
 //
-// Finish also works after ctx has ended, since the work is done. On a full disk it waits for room until the attempt's context ends,
-// and other jobs run in its place meanwhile.
+// Finish also works after ctx has ended, since the work is done. It waits for room on a full disk, and for a failed partition,
+// until the attempt's context ends. Other jobs run in its place meanwhile.
 //
 // Return its error. If the result or a record is too large, the job is dead, and keeps its saved steps.
 func (j *Job[A]) Finish(ctx context.Context, result any, next ...stream.Record) error {

@@ -20,12 +20,12 @@ const noRoomDelay = 5 * time.Minute
 
 var errNoRoom = errors.New("the attempt has ended while it waited for room")
 
-// whenThereIsRoom repeats store while the disk is full. The work has been done, and another attempt would do it again. Other jobs run
-// meanwhile, since finishing them is what frees space.
+// whenThereIsRoom repeats store while the disk is full, or a partition has failed. The work has been done, and another attempt would do
+// it again. Other jobs run meanwhile, since finishing them is what frees space.
 func (a *attempt) whenThereIsRoom(store func() error) error {
 	isFull := func(err error) bool {
 		// The queue's last transaction cannot end while the disk has no room for its markers.
-		lacksRoom := errors.Is(err, stream.ErrDiskFull) || errors.Is(err, kafka.ErrConcurrentTxns)
+		lacksRoom := errors.Is(err, stream.ErrDiskFull) || errors.Is(err, stream.ErrPartitionFailed) || errors.Is(err, kafka.ErrConcurrentTxns)
 		return lacksRoom && !errors.Is(err, stream.ErrOutcomeUnknown)
 	}
 	err := store()
@@ -33,7 +33,7 @@ func (a *attempt) whenThereIsRoom(store func() error) error {
 		return err
 	}
 
-	a.queue.logger.Warn("job waits for room on a full disk", a.logAttrs("error", err)...)
+	a.queue.logger.Warn("job waits for room on a full disk, or for a failed partition", a.logAttrs("error", err)...)
 	defer client.StandAside(a.ctx)()
 	for tries := 1; isFull(err); tries++ {
 		if !chans.Sleep(a.ctx, roomBackoff.After(tries)) {

@@ -115,6 +115,9 @@ func (r *handlerRun) outcome(err error, number int) error {
 			return stream.Reject(failure)
 		}
 	}
+	if err = client.SpareIfStalled(r.ctx, err); kafka.UsesNoAttempt(err) {
+		return err
+	}
 	if r.retry.MaxAttempts > 0 && number >= r.retry.MaxAttempts {
 		return stream.Reject(err)
 	}

@@ -20,8 +20,8 @@ import (
 
 // Retry says how often a step is tried. A field that is zero has the value of the job's Kind, or else of its queue.
 type Retry struct {
-	// MaxAttempts is how many calls of the step's function may fail; negative: no limit. A call that a crash or DrainTimeout ends counts
-	// only if it was the last one allowed. So with 1, the function is called at most once.
+	// MaxAttempts is how many calls of the step's function may fail; negative: no limit. A call that a crash or DrainTimeout ends, or
+	// that times out while the disk is stalled, counts only if it was the last one allowed. So with 1, the function is called at most once.
 	MaxAttempts int
 	// Timeout limits the context of one call. That context also ends with the handler's, after Kind.Timeout or QueueConfig.MaxRunTime.
 	Timeout time.Duration
@@ -270,6 +270,8 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 		return t.fail(err)
 	case !isCutOff && stream.IsSnooze(err):
 		return t.retryAfter(ctx, delay, nil)
+	case t.hasTimedOut && !isLast && !stream.IsRejection(err) && client.IsHeldUpByDisk(ctx):
+		return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q has timed out while the disk was stalled", t.name))
 	}
 
 	t.state.Attempts++

@@ -83,3 +83,16 @@ func TestKeyOfAnUpdateExpiresByTheWallClock(t *testing.T) {
 		p.wantTable(recent, "seen:1")
 	})
 }
+
+// The time of a stall is no idle time, since producers wait for the disk too. So the records that it has held up are not late.
+func TestStallIsNoIdleTime(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(windowing(hourly))
+		r.sendAt("a", 1, time.Now())
+		r.settle()
+		streamtest.SlowNextSync(r, r.eng, "", 2*time.Hour)
+		r.sendAt("a", 1, time.Now())
+		kit.Advance(2 * time.Hour)
+		r.wantOut("a 00:00-01:00 2")
+	})
+}

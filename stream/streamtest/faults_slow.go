@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -97,15 +98,33 @@ func (s *slowRecord) end(*instance) {
 // SlowNextSync makes the next sync of one of the topic's partitions take d. Consumers wait for it as their Visibility says, and
 // PowerCut loses its records. If the context of a ProduceSync or ProducerConfig.DeliveryTimeout ends first, the
 // error matches ErrOutcomeUnknown, and the record is kept. lift or a crash ends the delay at once.
+//
+// With the topic "", the whole disk stalls: from the engine's next sync on, all syncs wait until d has passed. So do commits, jobs and
+// changes of topics. Reads and writes still work. In virtual time, no partition may fill a segment during the stall, since a goroutine that
+// then waits for the partition's mutex stops the clock.
 func SlowNextSync(t testing.TB, eng *stream.Engine, topic string, d time.Duration) (lift func()) {
 	t.Helper()
-	if topic == "" || d < 0 {
-		t.Fatalf("streamtest: SlowNextSync needs a topic and d >= 0, not %q and %v", topic, d)
+	if d < 0 {
+		t.Fatalf("streamtest: SlowNextSync needs d >= 0, not %v", d)
 	}
 	s := &delayedSync{topic: topic, delay: d}
 	f := &fault{name: fmt.Sprintf("SlowNextSync of topic %q", topic), sync: s.wait, ownSyncs: true, end: s.end, crash: s.endIfBegun}
+	if topic == "" {
+		f = &fault{name: "SlowNextSync of the disk", begin: prepareLogs, stall: s.waitAsDisk, end: s.end, crash: s.endIfBegun}
+	}
 	s.fired = &f.fired
 	return setFault(t, eng, f)
+}
+
+// prepareLogs creates the files of all partitions. A first append would do that with syncs, and hold a mutex meanwhile.
+func prepareLogs(in *instance) error {
+	topics, err := internals.Broker(in.eng).Catalog.Topics()
+	for _, topic := range topics {
+		for _, p := range topic.Partitions() {
+			p.Prepare()
+		}
+	}
+	return err
 }
 
 // delayedSync is the state of one SlowNextSync.
@@ -115,8 +134,8 @@ type delayedSync struct {
 	fired *atomic.Bool
 
 	mu        sync.Mutex
-	partition stream.TopicPartition // of the slow sync; zero until that has begun
-	until     time.Time
+	partition stream.TopicPartition // of the slow sync
+	until     time.Time             // zero until that has begun
 	isOver    bool
 	ending    chans.Change
 }
@@ -124,7 +143,7 @@ type delayedSync struct {
 // wait is a broker.SyncFault. It blocks all callers that wait for the partition, since any of their syncs would cover the records.
 func (s *delayedSync) wait(ctx context.Context, tp stream.TopicPartition) error {
 	s.mu.Lock()
-	if tp.Topic == s.topic && s.partition.Topic == "" {
+	if tp.Topic == s.topic && s.until.IsZero() {
 		s.partition, s.until = tp, time.Now().Add(s.delay)
 		s.fired.Store(true)
 	}
@@ -138,6 +157,9 @@ func (s *delayedSync) wait(ctx context.Context, tp stream.TopicPartition) error 
 	return nil
 }
 
+// waitAsDisk is called before each sync of any file.
+func (s *delayedSync) waitAsDisk() { _ = s.wait(context.Background(), stream.TopicPartition{}) }
+
 func (s *delayedSync) end(*instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,6 +171,6 @@ func (s *delayedSync) end(*instance) {
 func (s *delayedSync) endIfBegun() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.isOver = s.isOver || s.partition.Topic != ""
+	s.isOver = s.isOver || !s.until.IsZero()
 	s.ending.Broadcast()
 }

@@ -29,9 +29,10 @@ type fault struct {
 	// crash is called when an engine is killed, and frees the goroutines that the fault holds.
 	crash func()
 
-	rule func(op vfs.Op) error // see vfs.Sim.Inject
-	full bool                  // the disk reports no free space
-	sync broker.SyncFault
+	rule  func(op vfs.Op) error // see vfs.Sim.Inject
+	full  bool                  // the disk reports no free space
+	sync  broker.SyncFault
+	stall func() // see vfs.Sim.DelaySyncs
 	// ownSyncs suspends the journal, so that the sync of one file makes no other durable. A rule does that too.
 	ownSyncs bool
 	commit   *commitFault
@@ -124,6 +125,10 @@ func (fs *faults) publish(list []*fault) {
 	}
 	internals.Broker(in.eng).Injection.SuspendJournal(slices.ContainsFunc(list, func(f *fault) bool { return f.rule != nil || f.ownSyncs }))
 	in.disk.ReportFree(free)
+	in.disk.DelaySyncs(nil)
+	if slices.ContainsFunc(list, func(f *fault) bool { return f.stall != nil }) {
+		in.disk.DelaySyncs(fs.stall)
+	}
 	in.disk.Inject(func(op vfs.Op) error {
 		for _, f := range list {
 			if f.rule == nil || in.halted.Load() {
@@ -161,6 +166,15 @@ func (fs *faults) beforeSync(ctx context.Context, tp stream.TopicPartition) erro
 		}
 	}
 	return nil
+}
+
+// stall waits for the faults that stall the disk.
+func (fs *faults) stall() {
+	for _, f := range fs.all() {
+		if f.stall != nil && !fs.in.Load().halted.Load() {
+			f.stall()
+		}
+	}
 }
 
 // lift removes the faults that are still set, and has the engine recover.

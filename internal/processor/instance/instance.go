@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/processor/cache"
@@ -32,6 +33,8 @@ type Instance struct {
 	Wall func() int64
 	// LatestWall returns the latest time that the engine's wall clock is known to have shown. On a cluster it returns form.None.
 	LatestWall func() int64
+	// EngineDisk watches the disk of the engine. It is nil on a cluster.
+	EngineDisk *diskwatch.Watch
 	// Disk, if a test sets it before Run, replaces the file system of Config.Dir.
 	Disk vfs.FS
 
@@ -53,6 +56,7 @@ func New(c stream.Client, config Config) *Instance {
 	}
 	if engine := internals.EngineOf(c); engine != nil {
 		in.IsEmbedded = true
+		in.EngineDisk = internals.Broker(engine).Disk()
 		in.Wall = internals.Broker(engine).NowMillis
 		in.LatestWall = internals.Broker(engine).LatestMillis
 	}

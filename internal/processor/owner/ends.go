@@ -183,6 +183,10 @@ func (f *fetcher) stalledSince(p *partition) time.Time {
 
 // noteHolding finds the partitions that hold the clock, and names them.
 func (f *fetcher) noteHolding() {
+	if lost := f.host.EngineDisk.Lost(); lost > f.lostToDisk { // producers have been waiting too
+		f.lostToDisk = lost
+		f.term.restartIdle()
+	}
 	var holding []stream.TopicPartition
 	for _, p := range f.inputs.partitions {
 		since, reason := f.stalledSince(p), "it is behind an open transaction, or its records do not arrive"

@@ -35,9 +35,10 @@ type fetcher struct {
 	consumer   stream.Consumer // nil if there are no inputs
 	pollBytes  int             // its MaxBytes
 	swept      time.Time
-	wasFull    bool      // the last poll
-	fullAt     time.Time // of the last poll that was full
-	recordSize int       // the mean of the last poll
+	wasFull    bool          // the last poll
+	fullAt     time.Time     // of the last poll that was full
+	lostToDisk time.Duration // see diskwatch.Watch.Lost; when noteHolding last looked
+	recordSize int           // the mean of the last poll
 	holding    []stream.TopicPartition
 	decoding   sync.WaitGroup // see decodeAhead
 }

@@ -21,9 +21,9 @@ func (anUpdate) String() string { return "an Update" }
 
 // watchdog reports a call that does not return. It times each hold of term.turn, which ends after a slow call.
 type watchdog struct {
-	host  *host
-	timer *time.Timer
-	mu    sync.Mutex
+	host *host
+	stop func() bool // of the current hold
+	mu   sync.Mutex
 	// subject is the subject of the running call, or nil.
 	subject fmt.Stringer
 	// replaced is what the status has shown before the report, or nil if there is no report.
@@ -31,14 +31,8 @@ type watchdog struct {
 }
 
 func (w *watchdog) start() {
-	if w.timer == nil {
-		w.timer = time.AfterFunc(slowCall, w.report)
-	} else {
-		w.timer.Reset(slowCall)
-	}
+	w.stop = w.host.EngineDisk.Span(time.Now()).AfterFunc(slowCall, w.report)
 }
-
-func (w *watchdog) stop() { w.timer.Stop() }
 
 func (w *watchdog) report() {
 	w.mu.Lock()

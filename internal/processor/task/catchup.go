@@ -81,11 +81,11 @@ func (t *Task) awaitInputs(ctx context.Context, needsOwner bool, noteLeft func([
 		}
 		idleWaits++
 
-		began := time.Now()
+		look := h.EngineDisk.Span(time.Now())
 		found := unread.CheckEmpty(ctx, h, left)
 		_, hasUnread := errors.AsType[unread.Error](found)
 		if hasUnread {
-			leastWait = probePauseFactor * time.Since(began)
+			leastWait = probePauseFactor * look.Elapsed()
 		}
 		switch {
 		case found == nil:

@@ -5,6 +5,7 @@ package clock
 import (
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 )
 
@@ -13,7 +14,9 @@ const MaxDelay = 100 * 365 * 24 * time.Hour
 
 // Clock is the time and the timers of all queues of an engine. Its methods are safe for concurrent use.
 type Clock struct {
-	Began time.Time // it never changes
+	// These never change.
+	Began time.Time
+	Disk  *diskwatch.Watch // leases and estimates leave out its silences; it may be nil
 
 	wall         func() int64
 	wheel        *wheel.Wheel

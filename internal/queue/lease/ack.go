@@ -230,10 +230,10 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 
 // withOverrun adjusts the acknowledgement of a handler that has exceeded its time. An Accept still counts. A Release gets the overrun
 // in front of its own reason. A Return, as when Run stops, becomes a Release, since otherwise a job that always hangs would never be
-// dead.
+// dead. That does not hold for a handler that has waited for a stalled disk.
 func (l *Lease) withOverrun(a Ack) Ack {
 	isLate := l.overrun || (l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline))
-	if !isLate || a.Type == Accept {
+	if !isLate || a.Type == Accept || (a.Type == Return && l.IsHeldUpByDisk()) {
 		return a
 	}
 	if !l.overrun {

@@ -70,7 +70,7 @@ func (s *Set) check(l *Lease, now time.Time) error {
 	switch {
 	case l == nil || l.set != s:
 		return fmt.Errorf("%w: the delivery is not from queue %q", kafka.ErrLeaseLost, s.queue.Name)
-	case l.ended || l.pendingAck != nil || (l.limit == nil && l.pins == 0 && !now.Before(l.deadline)):
+	case l.ended || l.pendingAck != nil || (l.limit == nil && l.pins == 0 && l.isPastDeadline(now)):
 		return fmt.Errorf("%w: %s offset %d, attempt %d", kafka.ErrLeaseLost, l.TopicPartition, l.Offset, l.Attempt)
 	}
 	return nil
@@ -128,8 +128,22 @@ func (l *Lease) extendBy(now time.Time, d time.Duration) {
 	if l.number != 0 && now.Add(d).Before(l.deadline) {
 		return // the lease time was lowered, and the holder may not learn of it
 	}
-	l.deadline = now.Add(d)
+	l.deadline, l.skipped = now.Add(d), l.queue().Clock.Disk.Lost()
 	l.queue().Clock.Schedule(l.timer, d)
+}
+
+// isPastDeadline reports whether the deadline has come. It first moves the deadline by the time for which the disk has been silent, since
+// the holder may have been waiting for the disk.
+func (l *Lease) isPastDeadline(now time.Time) bool {
+	if now.Before(l.deadline) {
+		return false
+	}
+	c := l.queue().Clock
+	if lost := c.Disk.Lost(); lost > l.skipped && l.limit == nil && l.timer != nil {
+		l.deadline, l.skipped = l.deadline.Add(lost-l.skipped), lost
+		c.Schedule(l.timer, c.Disk.Recheck(l.deadline.Sub(now)))
+	}
+	return !now.Before(l.deadline)
 }
 
 // expire fails the attempt if the lease has run out. It runs on the lease's timer.

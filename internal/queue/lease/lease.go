@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -41,9 +42,11 @@ type Lease struct {
 	runTime        time.Duration // its handler's limit, as far as the queue knows it
 	hasSnoozed     bool
 	deadline       time.Time
-	started        time.Duration // when it was handed out, since Clock.Began
-	timer          *wheel.Timer  // under a RunLimit, nil until the handler overruns
-	silences       uint32        // its holder's, when it was handed out
+	skipped        time.Duration  // the disk's lost time that deadline allows for; see isPastDeadline
+	attempt        diskwatch.Span // since it was handed out
+	started        time.Duration  // when it was handed out, since Clock.Began
+	timer          *wheel.Timer   // under a RunLimit, nil until the handler overruns
+	silences       uint32         // its holder's, when it was handed out
 	handedOut      bool
 	overrun        bool
 	isInSet        bool // it was handed out in a set with others
@@ -168,6 +171,9 @@ func (l *Lease) cancel() {
 	}
 }
 
+// IsHeldUpByDisk reports whether a stall of the disk is the likely reason if the attempt runs out of time. It needs no lock.
+func (l *Lease) IsHeldUpByDisk() bool { return l.attempt.IsToBlame() }
+
 // Job returns the job as the table has it, which must not be changed. It needs the lock.
 func (l *Lease) Job() *jobtable.Job { return &l.job }
 
@@ -208,6 +214,7 @@ func (l *Lease) apply(e rules.Event) (job jobtable.Job) {
 func (l *Lease) noteStart(now time.Time) {
 	q := l.queue()
 	l.started = now.Sub(q.Clock.Began)
+	l.attempt = q.Clock.Disk.Span(now)
 	l.startedAt = q.Now.Wall + now.Sub(q.Now.Time).Milliseconds()
 	if l.kind != nil {
 		l.kind.Delivered++
@@ -227,7 +234,7 @@ func (l *Lease) noteEnd(a Ack) {
 		ended = q.Now.Sub(q.Clock.Began)
 	}
 	l.set.totals.Times.Run.Observe(ended - l.started)
-	l.set.core.NoteRun(ended - l.started)
+	l.set.core.NoteRun(ended - l.started - l.attempt.Lost())
 	if l.kind != nil {
 		l.kind.Run.Observe(ended - l.started)
 	}

@@ -40,7 +40,7 @@ func (l *Lease) NoteAck() {
 // heartbeat need not visit each lease.
 func (l *Lease) hasRunOut() bool {
 	q := l.queue()
-	if q.Now.Before(l.deadline) {
+	if !l.isPastDeadline(q.Now.Time) {
 		return false
 	}
 
@@ -50,7 +50,7 @@ func (l *Lease) hasRunOut() bool {
 	if r.lastAcked <= l.started {
 		began = max(began, r.lastAck)
 	}
-	limit := q.Clock.Began.Add(began + min(MaxRunTime(q.Settings), clock.MaxDelay))
+	limit := q.Clock.Began.Add(began + l.attempt.Lost() + min(MaxRunTime(q.Settings), clock.MaxDelay))
 	left := min(r.until.Sub(q.Now.Time), limit.Sub(q.Now.Time))
 	if left <= 0 {
 		return true

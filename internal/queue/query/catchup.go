@@ -48,7 +48,7 @@ func (r *Reader) BeginCatchUp(ctx context.Context, p *ledger.Partition, tasks Ta
 	case q.IsReadOnly:
 		c.goal.End = bounds.Durable
 	default:
-		c.err = p.Log.Sync(bounds.End)
+		c.err = kafka.Certain(q.Clock.Disk.Detach(ctx, func() error { return p.Log.Sync(bounds.End) })) // no job has changed yet
 		c.isDone = c.err != nil
 	}
 	return c

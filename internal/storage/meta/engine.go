@@ -3,9 +3,9 @@ package meta
 import (
 	"encoding/binary"
 	"math"
-	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/clockguard"
 )
 
@@ -235,13 +235,17 @@ const idBlock = 1000
 type ProducerIDs struct {
 	s  *Store
 	mu struct {
-		sync.Mutex
+		chans.Mutex
 		next, end int64 // reserved and not handed out: [next, end)
 	}
 }
 
 // ProducerIDs returns the allocator; a store has one.
-func (s *Store) ProducerIDs() *ProducerIDs { return &ProducerIDs{s: s} }
+func (s *Store) ProducerIDs() *ProducerIDs {
+	p := &ProducerIDs{s: s}
+	p.mu.Mutex = make(chans.Mutex, 1)
+	return p
+}
 
 // Next returns an id that was never returned before, even across restarts. A block of ids is reserved durably before its
 // first id is used.

@@ -51,6 +51,11 @@ type Overview struct {
 
 const maxTroubles = 20
 
+// IsStalled reports whether the disk has stopped answering.
+func (o Overview) IsStalled() bool {
+	return slices.ContainsFunc(o.Troubles, func(p Partition) bool { return p.State == stream.PartitionStalled.String() })
+}
+
 // TopicSummary holds the size of a topic.
 type TopicSummary struct {
 	Topic      string `json:"topic"`
@@ -92,7 +97,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 	if _, err := internals.Broker(e).Catalog.Topics(); err != nil { // a closed engine still has metrics
 		return err
 	}
-	if req.Queue != "" {
+	if req.Queue != "" && !internals.Broker(e).Disk().IsSilent() {
 		if err := b.local.ReadAhead(ctx, string(req.Queue)); err != nil {
 			return err
 		}
@@ -132,7 +137,7 @@ func showOverview(ctx context.Context, b backendClient, req OverviewRequest, out
 			o.Unhealthy += n
 		}
 	}
-	if o.Unhealthy > 0 {
+	if o.Unhealthy > 0 || m.DiskStall > 0 {
 		var err error
 		if o.Troubles, err = troubles(ctx, e); err != nil {
 			return err
