@@ -10,7 +10,7 @@ import (
 	_ "github.com/runnelmq/runnel/internal/test/kit" // for the flag -long
 )
 
-const syncTime = time.Second
+const syncTime = maxSyncTime
 
 func always() bool { return true }
 
@@ -44,6 +44,17 @@ func TestYieldsEndInVirtualTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A stall of the disk is not followed by a wait of its length.
+func TestSlowSyncDoesNotLengthenTheWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWaiter()
+		c := Callers{Expected: Many, SyncTime: time.Minute, Pending: always, Arrived: func() int { return 0 }}
+		if took := timed(&w, c); took != 2*maxSyncTime {
+			t.Errorf("the wait took %v", took)
+		}
+	})
 }
 
 func TestWakeEndsTheSleep(t *testing.T) {

@@ -332,7 +332,7 @@ func TestCrowdOfOneFileUsesTheJournal(t *testing.T) {
 
 // The leader of many callers sleeps until those of the previous sync group have run, and at most for the time of two syncs.
 func TestLeaderWaitsForWokenCallers(t *testing.T) {
-	const syncTime = time.Second
+	const syncTime = 4 * time.Millisecond
 	for _, c := range []struct {
 		name       string
 		callers    int32
