@@ -41,6 +41,8 @@
 // The runner can count syncs only as root, with tracefs mounted, and its count of the disk's bytes includes what other
 // programs write. The script on-ext4 takes care of both. Its loop device adds to the time of each sync.
 //
+// The script on-slow-disk runs a command on a disk like a cloud's instead: 125 MB/s, 3000 requests a second, and 1 ms for each.
+//
 // # Go benchmarks
 //
 // These measure the rest. Run one with go test PACKAGE -run '^$' -benchtime 1x -timeout 0 -bench NAME.

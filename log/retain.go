@@ -252,8 +252,7 @@ func (s *segment) began(r Retention) int64 {
 	return s.firstTime
 }
 
-// lastTime is expiryTime for the active segment. If the greatest timestamp is implausible it uses the modification time, which lags for
-// writes to a mapped file.
+// lastTime is expiryTime for the active segment. If the greatest timestamp is implausible it uses the modification time, which may lag.
 func (l *Log) lastTime(s *segment, now int64) int64 {
 	if t := s.maxTime.Timestamp; isPlausible(t, now) {
 		return max(t, l.lastAppend(s, now))
@@ -268,7 +267,7 @@ func (l *Log) lastTime(s *segment, now int64) int64 {
 const (
 	// farFuture is how far ahead of the wall clock a timestamp may be: clocks differ, and time passes.
 	farFuture = time.Hour
-	// modTimeLag is how far the modification time of a mapped file may lag.
+	// modTimeLag is how far the modification time may lag. It does if a file was written through a mapping, as up to release 9.
 	modTimeLag = time.Minute
 )
 

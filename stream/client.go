@@ -298,7 +298,9 @@ type Admin interface {
 	//     records;
 	//   - with TopicConfig.DeleteFinished, the queues and groups that keep records on the disk;
 	//   - that the queue or the partition is full, and which group keeps the partition so;
-	//   - for a processor of package state that runs with this client, what it is stuck on or what holds it back.
+	//   - for a processor of package state that runs with this client, what it is stuck on or what holds it back;
+	//   - that the disk is stalled. If the stall keeps Explain from finding out more, it returns one entry, with the partition -1 of no
+	//     topic.
 	Explain(ctx context.Context, group string) ([]Explanation, error)
 	// Transactions describes the known transactional ids, sorted. A read-only engine returns ErrLocked if another engine
 	// has the directory open.

@@ -111,7 +111,8 @@ type ConsumerConfig struct {
 	ManualCommit bool
 	// CommitInterval is the time between automatic commits (auto.commit.interval.ms). They happen when a poll begins,
 	// while it waits, and between two records of Records. The default is 5 s. In a topic with MaxBacklogBytes, the consumer also
-	// commits once the records that it has finished in a partition reach a quarter of that bound.
+	// commits once the records that it has finished in a partition reach a quarter of that bound. In an engine, the poll does not
+	// wait for the disk: a later poll calls OnCommit, or returns the commit's error. Commit, Committed and Close wait for that commit.
 	CommitInterval time.Duration
 	// MaxPollInterval is the longest time between polls before a member is removed from its group (max.poll.interval.ms).
 	// The default is 5 minutes. After removal the next poll returns a PollTimeoutError, and the poll after that rejoins.

@@ -250,6 +250,13 @@ groups:
         annotations:
           summary: 'Only {{ $value | humanizePercentage }} of the disk is free'
 
+      # The counter also shows a stall that has begun and ended between two scrapes.
+      - alert: RunnelDiskStalled
+        expr: increase(runnel_disk_stalled_seconds_total[5m]) > 0 or last_over_time(runnel_disk_stall_seconds[3m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk has not answered for 5 seconds or more'
+
       - alert: RunnelSyncsSlow
         expr: histogram_quantile(0.99, rate(runnel_log_sync_duration_seconds_bucket[5m])) > 0.5
         for: 10m

@@ -22,6 +22,9 @@ tests:
       - {series: 'runnel_log_sync_duration_seconds_bucket{le="1"}', values: 0x20}
       - {series: 'runnel_log_sync_duration_seconds_bucket{le="+Inf"}', values: 0+10x20}
       - {series: 'runnel_metrics_incomplete', values: 1x20}
+      - {series: 'runnel_disk_stalled_seconds_total{instance="between scrapes"}', values: 0x17 8x3}
+      - {series: 'runnel_disk_stalled_seconds_total{instance="long ago"}', values: 0x5 8x15}
+      - {series: 'runnel_disk_stall_seconds{instance="since the first scrape"}', values: _x19 30}
       - {series: 'runnel_remote_lag_seconds', values: 0+60x20}
       - {series: 'runnel_remote_failing', values: 1x20}
     alert_rule_test:
@@ -80,6 +83,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: 'Only 5% of the disk is free'}
+      - alertname: RunnelDiskStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: between scrapes}
+            exp_annotations: {summary: 'The disk has not answered for 5 seconds or more'}
+          - exp_labels: {severity: warning, instance: since the first scrape}
+            exp_annotations: {summary: 'The disk has not answered for 5 seconds or more'}
       - alertname: RunnelSyncsSlow
         eval_time: 20m
         exp_alerts:
