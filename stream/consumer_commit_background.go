@@ -134,24 +134,3 @@ func (c *consumer) awaitBackgroundCommit(ctx context.Context) error {
 	}
 	return chans.Await(ctx, ended)
 }
-
-// awaitBackgroundCommits waits for the running commits of a group's consumers. Otherwise they could overwrite what a transaction or an
-// operator commits after the poll.
-func (e *Engine) awaitBackgroundCommits(ctx context.Context, group string) error {
-	for ended, of := range e.backgroundCommits.Range {
-		if of != group {
-			continue
-		}
-		if err := chans.Await(ctx, ended.(chan struct{})); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// settleBackgroundCommits lets a description of groups include the commits that polls have begun, unless the disk holds them up.
-func (e *Engine) settleBackgroundCommits(ctx context.Context) {
-	for ended := range e.backgroundCommits.Range {
-		e.b.Disk().AwaitUnlessSilent(ctx, ended.(chan struct{}), 0)
-	}
-}

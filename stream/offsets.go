@@ -1,8 +1,10 @@
 package stream
 
 import (
+	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -73,4 +75,25 @@ func (e *Engine) lagOf(records, oldest int64, err error) (Lag, error) {
 		return Lag{}, err
 	}
 	return Lag{Records: records, Time: max(0, kafka.Elapsed(oldest, e.b.NowMillis()))}, nil
+}
+
+// awaitBackgroundCommits waits for the running commits of a group's consumers. Otherwise they could overwrite what a transaction or an
+// operator commits after the poll.
+func (e *Engine) awaitBackgroundCommits(ctx context.Context, group string) error {
+	for ended, of := range e.backgroundCommits.Range {
+		if of != group {
+			continue
+		}
+		if err := chans.Await(ctx, ended.(chan struct{})); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settleBackgroundCommits lets a description of groups include the commits that polls have begun, unless the disk holds them up.
+func (e *Engine) settleBackgroundCommits(ctx context.Context) {
+	for ended := range e.backgroundCommits.Range {
+		e.b.Disk().AwaitUnlessSilent(ctx, ended.(chan struct{}), 0)
+	}
 }

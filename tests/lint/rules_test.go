@@ -148,6 +148,7 @@ var sameLayer = map[string][]string{
 	"internal/base/clockguard": {"internal/kafka"},
 	"internal/base/object":     {"internal/kafka"},
 	"internal/base/usercode":   {"internal/kafka"},
+	"internal/base/diskwatch":  {"internal/base/chans", "internal/kafka"},
 	"internal/base/gather":     {"internal/base/chans"},
 	"internal/base/tick":       {"internal/base/chans"},
 	"internal/base/wheel":      {"internal/base/chans"},
@@ -219,7 +220,7 @@ var sameLayer = map[string][]string{
 var helpers = []string{
 	"stream/streamtest", "stream/cluster", "stream/cron", "stream/job", "stream/remote/bucket", "stream/wire", "internal/test/backendtest",
 	"internal/test/rig", "internal/test/livedir", "internal/test/kit", "internal/test/memstore", "internal/test/realkafka",
-	"internal/test/realminio",
+	"internal/test/realminio", "tests/slowdisk",
 	"internal/test/realpostgres", "internal/test/slowlink", "internal/internals",
 	"internal/workers/elected", "stream/inspect", "internal/test/storedflows", "stream/state", "stream/outbox", "internal/processor/repair",
 }

@@ -37,7 +37,8 @@ func Result[T any](ctx context.Context, w *Watch, change func() (T, error), disc
 	}
 	if discard != nil {
 		go func() {
-			if <-done; err == nil {
+			<-done
+			if err == nil {
 				discard(value)
 			}
 		}()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A timeout that would blame somebody leaves out the time for which the disk was silent. A silence is noticed late, so up to two checks of
+// A timeout that would blame a client leaves out the time for which the disk was silent. A silence is noticed late, so up to two checks of
 // it still count. That also lets such timeouts end on a disk that is always slow.
 
 // Lost returns for how long the disk has been known to be silent, in all.

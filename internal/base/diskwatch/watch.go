@@ -1,7 +1,7 @@
 // Package diskwatch notices that a disk has stopped answering, and keeps that from harming more than it must.
 //
 // The disk is silent while an operation waits for it and nothing shows progress. A silence of StallAfter is a stall, which is reported.
-// Timeouts that would blame somebody leave out the time of each silence (span.go). Calls that must not wait for a silent
+// Timeouts that would blame a client leave out the time of each silence (span.go). Calls that must not wait for a silent
 // disk leave their work to another goroutine (detach.go).
 //
 // An operation only counts itself, since reading the time would be a large part of a small write. A timer looks at the counts, and runs
@@ -36,7 +36,7 @@ type Watch struct {
 	hasProgressed atomic.Bool  // since the last check
 	isTimerSet    atomic.Bool
 
-	history atomic.Pointer[history] // nil before the first silence
+	history atomic.Value // of a *history, from the first silence on; a generic type here would slow the builds of users
 
 	mu struct {
 		sync.Mutex
@@ -57,7 +57,7 @@ type history struct {
 
 func (w *Watch) load() history {
 	if w != nil {
-		if h := w.history.Load(); h != nil {
+		if h, ok := w.history.Load().(*history); ok {
 			return *h
 		}
 	}
@@ -188,8 +188,8 @@ func (w *Watch) IsSilent() bool {
 	if w == nil {
 		return false
 	}
-	h := w.history.Load()
-	return h != nil && !h.silentSince.IsZero()
+	h, ok := w.history.Load().(*history)
+	return ok && !h.silentSince.IsZero()
 }
 
 // silence returns for how long the disk has been silent, or 0.

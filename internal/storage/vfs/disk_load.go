@@ -8,7 +8,7 @@ import (
 )
 
 // A goroutine that waits in a page fault keeps its processor, and the next garbage collection then stops the whole program until the disk
-// answers. A goroutine in a system call harms nobody. So a window is returned from the mapping only once a system call has loaded its
+// answers. A goroutine in a system call harms no other. So a window is returned from the mapping only once a system call has loaded its
 // pages. That counts until the next sweep (disk_resident.go), since the kernel may evict them again.
 //
 // Bytes that have just been written are loaded too. A fault on them waits while write-back has locked their page, and the call costs about

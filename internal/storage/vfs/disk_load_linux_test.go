@@ -42,7 +42,7 @@ func isInPageTable(t *testing.T, b []byte) bool {
 
 func addrOf(b []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(b))) }
 
-// No window faults: in order or not, of a growing file, after DropCache, and after the kernel has evicted what nobody used for a second.
+// No window faults: in order or not, of a growing file, after DropCache, and after the kernel has evicted what was unused for a second.
 func TestWindowsAreLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, d := kit.Rand(t), testDisk(t)

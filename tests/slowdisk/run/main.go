@@ -28,7 +28,8 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: bench/on-slow-disk [flags] COMMAND...")
 		flag.PrintDefaults()
 	}
-	if flag.Parse(); flag.NArg() == 0 {
+	flag.Parse()
+	if flag.NArg() == 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
