@@ -123,14 +123,14 @@ func (p *pass) readBatches(s *segment, f vfs.File, fn func(b batch.Batch) error)
 		if p.gc != nil {
 			paced = 0 // GC has to read as fast as producers write
 		}
-		if err := p.throttle(paced); err != nil {
-			return err
-		}
 		if err := fn(b); err != nil {
 			return err
 		}
 		pos += int64(b.Size())
 		due = b.LastOffset() + 1
+		if err := p.throttle(paced); err != nil { // last, since the pages of b may leave the memory meanwhile
+			return err
+		}
 	}
 	if due != s.next {
 		return &segmentError{s, p.l.corrupt(s, due, s.next, w.limit, errMissing)}

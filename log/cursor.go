@@ -78,7 +78,7 @@ func (c *Cursor) DropBuffer() {
 // Reload brings the last n bytes of the last batch back into memory, if they are mapped. Call it before touching them after a pause; see
 // vfs.File.Window. An error is left to the fault that the touch then causes.
 func (c *Cursor) Reload(n int) {
-	if c.s != nil && !c.w.isInBuffer {
+	if c.s != nil && !c.w.copied {
 		_, _ = c.w.f.Window(c.pos-int64(n), n, &c.w.buf)
 	}
 }

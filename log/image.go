@@ -209,9 +209,9 @@ func (f ImageFile) VerifyCopy(ctx context.Context, fsys vfs.FS, name string, pos
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
 		}
-		pace(len(b))
 		pos += int64(len(b))
 		due = b.LastOffset() + 1
+		pace(len(b))
 	}
 	if due != f.End { // also if the file has the batch that was being published
 		return fmt.Errorf("%s ends at offset %d, not at %d", name, due, f.End)

@@ -103,7 +103,7 @@ func (sc *scanner) scanSynced() (err error) {
 
 // accept indexes the next batch, which is valid, and advances past it.
 func (sc *scanner) accept(b batch.Batch) {
-	sc.l.o.pace(len(b))
+	defer sc.l.o.pace(len(b)) // last, since the pages of b may leave the memory meanwhile
 	sc.l.sketch.add(b, sc.s.maxTime.Timestamp)
 	sc.s.indexBatch(b, sc.pos, sc.l.settings.Load().IndexInterval)
 	sc.pos, sc.next = sc.pos+int64(len(b)), b.LastOffset()+1

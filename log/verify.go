@@ -137,9 +137,9 @@ func (v *verifier) batches(s *segment, f vfs.File, end int64) (whole bool, err e
 		}
 		b, err := v.checker.check(&w, pos, due, v.l.o.Epoch)
 		if err == nil {
-			v.l.o.pace(len(b))
 			pos += int64(len(b))
 			due = b.LastOffset() + 1
+			v.l.o.pace(len(b))
 			continue
 		}
 		whole = false

@@ -15,11 +15,10 @@ type walker struct {
 	f     vfs.File
 	limit int64 // no batch reaches beyond; bytes below never change
 
-	win        []byte // bytes of the file from at on
-	at         int64
-	buf        []byte
-	copied     bool // ask for more at a time, since windows are read into buf
-	isInBuffer bool // win is a part of buf
+	win    []byte // bytes of the file from at on
+	at     int64
+	buf    []byte
+	copied bool // win is a part of buf, so ask for more at a time
 
 	prefetched int64 // see Cursor.Prefetch
 	kept       int64 // the bytes from here up to the window have been passed, and not released
@@ -49,7 +48,7 @@ func (w *walker) releaseBehind(pos, end int64) {
 // bytes returns n bytes at pos, all below limit.
 func (w *walker) bytes(pos, n int64) ([]byte, error) {
 	// A mapped window is taken again each time, since its pages may have left the memory while the reader paused.
-	if off := pos - w.at; w.isInBuffer && off >= 0 && off+n <= int64(len(w.win)) {
+	if off := pos - w.at; w.copied && off >= 0 && off+n <= int64(len(w.win)) {
 		return w.win[off : off+n : off+n], nil
 	}
 	want := n
@@ -64,8 +63,7 @@ func (w *walker) bytes(pos, n int64) ([]byte, error) {
 		w.win = nil // it may alias buf, which was overwritten
 		return nil, err
 	}
-	w.isInBuffer = len(p) > 0 && len(w.buf) > 0 && &p[0] == &w.buf[0]
-	w.copied = w.isInBuffer
+	w.copied = len(p) > 0 && len(w.buf) > 0 && &p[0] == &w.buf[0]
 	w.releaseBehind(pos, pos+int64(len(p)))
 	w.win, w.at = p, pos
 	return p[:n:n], nil
@@ -197,7 +195,7 @@ func walkTxns(f vfs.File, pos, due, limit int64, fn func(b batch.Batch)) error {
 // A record's value may itself be a batch. So if the bad batch has a header, a match inside it counts only if the
 // checksum shows that the bad batch ends there, which means that its length is damaged.
 func (w *walker) resync(pos, least, most int64) (at, base int64, err error) {
-	w.copied = true
+	w.copied, w.win = true, nil
 	if at, base, ok := w.endByChecksum(pos, least-1); ok && base <= most {
 		return at, base, nil
 	}

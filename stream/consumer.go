@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/broker"
@@ -118,7 +119,12 @@ type consumer struct {
 // NewConsumer returns a consumer of this engine.
 func (e *Engine) NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error) {
 	ctx = usercode.OrBackground(ctx)
-	return e.newConsumer(ctx, c, false)
+	if c.Listener != nil { // it runs on the caller's goroutine
+		return e.newConsumer(ctx, c, false)
+	}
+	c.Topics = slices.Clone(c.Topics)
+	return diskwatch.Result(ctx, e.b.Disk(), func() (Consumer, error) { return e.newConsumer(ctx, c, false) },
+		func(c Consumer) { _ = c.Close(context.Background()) })
 }
 
 func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess bool) (Consumer, error) {

@@ -21,12 +21,13 @@ func (c *consumer) commitSync(ctx context.Context, id committer, cs []broker.Com
 	if err != nil {
 		return err
 	}
+	earlier := c.takeUnreportedCommit()
 	err = c.sendCommit(ctx, id, cs)
 	end()
 	err = c.e.confirm(ctx, err)
 	_ = c.commitQueue.callbacks.Flush(ctx) // earlier commits' callbacks run first; an error does not undo this commit
+	c.interceptCommit(earlier)
 	if err == nil {
-		c.interceptCommit(c.takeUnreportedCommit())
 		c.interceptCommit(cs)
 	}
 	return err

@@ -78,6 +78,9 @@ func (c *consumer) runAsyncCommits() {
 // are not delayed.
 func (c *consumer) reportAsyncCommit(a *asyncCommit) {
 	callbacks := &c.commitQueue.callbacks
+	if earlier := c.takeUnreportedCommit(); earlier != nil { // no later automatic commit can have run yet
+		callbacks.Add(func() { c.interceptCommit(earlier) })
+	}
 	isIntercepted := a.err == nil && len(c.c.Interceptors) > 0
 	if barrier := c.e.b.Remote.Barrier(); barrier != 0 && a.err == nil && (isIntercepted || a.done != nil) {
 		callbacks.Add(func() {
@@ -89,7 +92,6 @@ func (c *consumer) reportAsyncCommit(a *asyncCommit) {
 	if isIntercepted {
 		callbacks.Add(func() {
 			if a.err == nil {
-				c.interceptCommit(c.takeUnreportedCommit())
 				c.interceptCommit(a.cs)
 			}
 		})

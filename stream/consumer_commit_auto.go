@@ -188,7 +188,7 @@ func (c *consumer) takePositions() (taken takenPositions, _ error) {
 			continue
 		}
 		o, ok, err := c.finishedOffset(pc)
-		if err := c.skipUnlessPassing(pc, err); err != nil {
+		if err := c.skipOrFail(pc, err); err != nil {
 			return taken, err
 		}
 		if ok {
@@ -199,8 +199,8 @@ func (c *consumer) takePositions() (taken takenPositions, _ error) {
 	return taken, nil
 }
 
-// skipUnlessPassing returns err if it should fail the whole automatic commit. Any other error only leaves out the partition.
-func (c *consumer) skipUnlessPassing(pc *partitionConsumer, err error) error {
+// skipOrFail returns err if it should fail the whole automatic commit. Any other error only leaves out the partition.
+func (c *consumer) skipOrFail(pc *partitionConsumer, err error) error {
 	if err == nil || isTransient(err) || errors.Is(err, kafka.ErrClosed) {
 		return err
 	}
@@ -215,7 +215,7 @@ func (c *consumer) advancedAmong(taken takenPositions) (cs []broker.Commit, _ er
 	for i, o := range taken.offsets {
 		pc := taken.of[i]
 		due, err := c.isAboveCommitted(pc, o.Offset)
-		if err := c.skipUnlessPassing(pc, err); err != nil {
+		if err := c.skipOrFail(pc, err); err != nil {
 			return nil, err
 		}
 		if due {

@@ -14,7 +14,8 @@ import (
 )
 
 // The commit at each CommitInterval does not hold up delivery. A poll takes its offsets and its place among the other commits, and another
-// goroutine waits for the disk. A later poll reports the result, so OnCommit and errors come on the polling goroutine.
+// goroutine waits for the disk. A later poll reports the result, so that a program without other commits gets OnCommit on its
+// polling goroutine. If another commit comes first, that one calls OnCommit for both.
 
 // backgroundCommit is the state of those commits.
 type backgroundCommit struct {
@@ -45,7 +46,7 @@ func (c *consumer) maybeAutoCommit(ctx context.Context) error {
 	taken, err := c.takePositions()
 	if err != nil || len(taken.offsets) == 0 {
 		c.autoCommitting.Unlock()
-		return c.unlessPassing(err)
+		return c.dropTemporary(err)
 	}
 	ended := c.commitInBackground(taken)
 	// Storage in memory answers at once, unless a test has stalled it. Waiting for it gives tests the same result in each run.
@@ -80,7 +81,7 @@ func (c *consumer) commitInBackground(taken takenPositions) (ended chan struct{}
 		if err != nil || len(c.c.Interceptors) == 0 {
 			cs = nil
 		}
-		err = c.unlessPassing(err)
+		err = c.dropTemporary(err)
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -95,9 +96,9 @@ func (c *consumer) commitInBackground(taken takenPositions) (ended chan struct{}
 	return ended
 }
 
-// unlessPassing returns the error of an automatic commit, unless the consumer should keep reading. It does so if the error is temporary:
-// the engine has reported it, and the next commit covers these offsets.
-func (c *consumer) unlessPassing(err error) error {
+// dropTemporary returns the error of an automatic commit, or logs it and returns nil if it is temporary. The engine has reported
+// such an error, and the next commit covers these offsets.
+func (c *consumer) dropTemporary(err error) error {
 	if errors.Is(err, kafka.ErrMetaFailed) || errors.Is(err, kafka.ErrPartitionFailed) || client.IsCommitRejected(err) {
 		c.e.o.Logger.Warn("automatic commit failed; will retry at a later poll", "group", c.c.Group, "error", err)
 		return nil

@@ -23,7 +23,7 @@ func (p *producer) mayWaitForDisk(pp *partitionProducer) bool {
 // canDetach reports whether it is of use and safe to leave a call's work to another goroutine. That one would not know that it is inside a
 // callback.
 func (p *producer) canDetach(ctx context.Context) bool {
-	return ctx.Done() != nil && !p.insideCallback()
+	return ctx.Done() != nil && !inAnyCallback()
 }
 
 // sendDetached is sendSyncTo for a call that returns when ctx ends.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
@@ -132,18 +133,20 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 	return false
 }
 
-// IsHeldUpByDisk reports whether a stall of the engine's disk is the likely reason if a handler runs out of time. ctx is the handler's.
+// IsHeldUpByDisk reports whether a stall of the engine's disk is the likely reason why a handler has run out of time. ctx is the
+// handler's. It may take some seconds to find out; see diskwatch.Span.AwaitBlame.
 func IsHeldUpByDisk(ctx context.Context) bool {
-	lease, ok := LeaseOf[interface{ IsHeldUpByDisk() bool }](ctx)
-	return ok && lease.IsHeldUpByDisk()
+	lease, ok := LeaseOf[interface{ Span() diskwatch.Span }](ctx)
+	return ok && lease.Span().AwaitBlame()
 }
 
 // SpareIfStalled returns a handler's error, changed to use no attempt if the handler has timed out because the disk was stalled.
 func SpareIfStalled(ctx context.Context, err error) error {
-	if err == nil || !IsHeldUpByDisk(ctx) || kafka.IsRejection(err) || kafka.UsesNoAttempt(err) {
+	if err == nil || kafka.IsRejection(err) || kafka.UsesNoAttempt(err) {
 		return err
 	}
-	if ctx.Err() != context.DeadlineExceeded && !isAny(err, context.DeadlineExceeded, kafka.ErrTimeout) {
+	hasTimedOut := ctx.Err() == context.DeadlineExceeded || isAny(err, context.DeadlineExceeded, kafka.ErrTimeout)
+	if !hasTimedOut || !IsHeldUpByDisk(ctx) {
 		return err
 	}
 	spared := &kafka.Delayed{IsSpared: true, Err: fmt.Errorf("the disk was stalled, so this attempt does not count: %w", err)}

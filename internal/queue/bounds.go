@@ -82,9 +82,9 @@ func (q *Queue) applyBounds() {
 func (q *Queue) notePace(delivered int64, now time.Time) {
 	round := overload.Round{
 		Started: q.totals.Counts.Delivered - delivered, InWork: int64(q.leases.Len()), HasIdled: q.members.HasIdled(),
+		LostToDisk: q.ledger.Clock.Disk.Lost(),
 	}
-	withoutStalls := now.Add(-q.ledger.Clock.Disk.Lost())
-	q.paceAt(now).NoteRound(round, withoutStalls, cmp.Or(q.ledger.Settings.MaxWait, time.Minute))
+	q.paceAt(now).NoteRound(round, now, cmp.Or(q.ledger.Settings.MaxWait, time.Minute))
 }
 
 // noteRun tells the estimate of the wait how long an attempt has taken.

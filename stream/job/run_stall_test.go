@@ -80,25 +80,31 @@ func TestStallExcusesNoOtherFailure(t *testing.T) {
 	})
 }
 
-// The estimate of the wait does not take a stall for the time of the jobs, so a backlog that would fit is accepted afterwards.
+// A stall does not count as the time of jobs, so the queue then accepts what it would have accepted before: at once, and much later.
 func TestStallDoesNotInflateMaxWait(t *testing.T) {
 	config := job.Config{Queue: stream.QueueConfig{Workers: 4, MaxWait: 10 * time.Second}}
 	runRig(t, backendtest.Engine, stream.Options{}, config, func(r *rig) {
 		r.run(func(ctx ctxType, j *textJob) error {
-			time.Sleep(100 * time.Millisecond)
-			return j.Finish(ctx, "", r.squareOf(1))
+			time.Sleep(time.Second)
+			_, err := r.try(ctx, "step", once, failFirst(0))
+			return err
 		})
-		for i := range 8 {
-			r.enqueue(fmt.Sprint("before", i))
+		enqueueAtOnce := func(round string, jobs int) {
+			began := time.Now()
+			for i := range jobs {
+				r.enqueue(fmt.Sprint(round, i))
+			}
+			kit.Eq(r, "wait of the producer "+round, time.Since(began).Truncate(time.Second), 0)
 		}
-		kit.Advance(150 * time.Millisecond)
+		enqueueAtOnce("before", 16)
+		kit.Advance(time.Second + time.Second/2)
 		streamtest.SlowNextSync(r, r.eng, "", time.Minute)
 		kit.Advance(time.Minute + time.Second)
-		began := time.Now()
-		for i := range 100 {
-			r.enqueue(fmt.Sprint("after", i))
+		enqueueAtOnce("after", 16)
+		for round := range 30 { // the workers stay busy for longer than MaxWait
+			kit.Advance(time.Second)
+			enqueueAtOnce(fmt.Sprint("later", round, "-"), 4)
 		}
-		kit.Eq(r, "wait of the producer", time.Since(began).Truncate(time.Second), 0)
 	})
 }
 

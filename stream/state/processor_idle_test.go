@@ -91,7 +91,9 @@ func TestStallIsNoIdleTime(t *testing.T) {
 		r.sendAt("a", 1, time.Now())
 		r.settle()
 		streamtest.SlowNextSync(r, r.eng, "", 2*time.Hour)
-		r.sendAt("a", 1, time.Now())
+		happened := time.Now()
+		streamtest.CreateTopic(r, r.eng, "other", 1) // the producer waits here
+		r.sendAt("a", 1, happened)
 		kit.Advance(2 * time.Hour)
 		r.wantOut("a 00:00-01:00 2")
 	})

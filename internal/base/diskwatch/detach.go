@@ -11,9 +11,8 @@ import (
 // A system call cannot be interrupted, and neither can the wait for a mutex that is held across one. So a caller that must be able to
 // return leaves the work to another goroutine, which ends when the disk answers.
 
-// Detach returns the result of change, or kafka.ErrOutcomeUnknown if ctx ends while change waits for the disk. change then continues in
-// the background, so it must not use memory that the caller owns. If ctx has ended already, the caller is cleaning up, and waits
-// unless the disk is silent.
+// Detach returns the result of change, or kafka.ErrOutcomeUnknown once ctx has ended and the disk is silent. On a working disk it waits,
+// since the outcome is about to be known. Otherwise change continues in the background, so it must not use memory that the caller owns.
 func (w *Watch) Detach(ctx context.Context, change func() error) error {
 	_, err := Result(ctx, w, func() (struct{}, error) { return struct{}{}, change() }, nil)
 	return err
@@ -22,7 +21,7 @@ func (w *Watch) Detach(ctx context.Context, change func() error) error {
 // Result is like Watch.Detach, for a change that returns a value. If it succeeds after the caller has left, discard gets the value, unless
 // discard is nil.
 func Result[T any](ctx context.Context, w *Watch, change func() (T, error), discard func(T)) (T, error) {
-	if w == nil || ctx.Done() == nil || (ctx.Err() != nil && !w.IsSilent()) {
+	if w == nil || ctx.Done() == nil {
 		return change()
 	}
 	var value T
@@ -32,7 +31,7 @@ func Result[T any](ctx context.Context, w *Watch, change func() (T, error), disc
 		defer close(done)
 		value, err = change()
 	}()
-	if w.await(ctx, done) {
+	if chans.Await(ctx, done) == nil || w.AwaitUnlessSilent(context.Background(), done, 0) {
 		return value, err
 	}
 	if discard != nil {
@@ -44,17 +43,6 @@ func Result[T any](ctx context.Context, w *Watch, change func() (T, error), disc
 		}()
 	}
 	return *new(T), kafka.OutcomeUnknown(kafka.ContextError(ctx))
-}
-
-// await reports whether done is closed before ctx ends. On a working disk it waits a moment longer, since a known outcome is worth that.
-func (w *Watch) await(ctx context.Context, done <-chan struct{}) bool {
-	if chans.Await(ctx, done) == nil {
-		return true
-	}
-	if !w.IsSilent() {
-		chans.SleepUnless(context.Background(), checkInterval, done)
-	}
-	return chans.IsClosed(done)
 }
 
 // AwaitUnlessSilent reports whether done is closed before ctx ends, and before the disk has been silent for the given time.

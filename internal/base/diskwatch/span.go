@@ -1,8 +1,11 @@
 package diskwatch
 
 import (
+	"context"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/base/chans"
 )
 
 // A timeout that would blame a client leaves out the time for which the disk was silent. A silence is noticed late, so up to two checks of
@@ -30,12 +33,15 @@ func (w *Watch) Recheck(left time.Duration) time.Duration {
 type Span struct {
 	Began time.Time
 
-	watch *Watch
-	lost  time.Duration // when it began
+	watch         *Watch
+	lost, stalled time.Duration // the watch's totals when it began
 }
 
 // Span returns a span that begins now.
-func (w *Watch) Span(now time.Time) Span { return Span{now, w, w.Lost()} }
+func (w *Watch) Span(now time.Time) Span {
+	_, stalled := w.Stalls()
+	return Span{now, w, w.Lost(), stalled}
+}
 
 // Lost returns for how long the disk has been silent in the span.
 func (s Span) Lost() time.Duration { return s.watch.Lost() - s.lost }
@@ -48,11 +54,19 @@ func (s Span) Left(limit time.Duration) time.Duration {
 	return s.watch.Recheck(limit - max(s.Elapsed(), 0))
 }
 
-// IsToBlame reports whether the disk is the likely reason why the span's work has run out of time. That is so if the disk is silent now,
-// or has been for a tenth of the span. A shorter silence happens in any long run, and must not excuse work that always hangs.
+// IsToBlame reports whether the disk is the likely reason why the span's work has run out of time. That is so if it is stalled now, or
+// has been for a tenth of the span. A disk that is merely slow excuses nothing, or work that always hangs would never fail.
 func (s Span) IsToBlame() bool {
-	lost := s.Lost()
-	return s.watch.IsSilent() || (lost > 0 && lost >= time.Since(s.Began)/10)
+	current, total := s.watch.Stalls()
+	return current > 0 || (total > s.stalled && total-s.stalled >= time.Since(s.Began)/10)
+}
+
+// AwaitBlame is IsToBlame, but first waits until a silence has either ended or become a stall. That takes at most StallAfter.
+func (s Span) AwaitBlame() bool {
+	for s.watch.IsSilent() && !s.watch.IsStalled() {
+		chans.Sleep(context.Background(), checkInterval)
+	}
+	return s.IsToBlame()
 }
 
 // AfterFunc calls fn on its own goroutine once Elapsed has reached the limit. stop prevents that, and reports whether it came in time.

@@ -78,18 +78,21 @@ func (w *Watch) Begin() Op {
 	return op
 }
 
-// End ends an operation that the page cache may have served. It shows progress only if it has waited.
-func (op Op) End() {
-	w := op.watch
-	w.waiting[op.phase&1].Add(-1)
-	if checks := w.phase.Load()>>1 - op.phase>>1; checks >= 2 {
-		w.noteProgress()
+// End ends an operation that says nothing about the disk. That includes a write that has waited: the kernel lets writers pause when it has
+// too many dirty pages, and continue even if the disk hangs.
+func (op Op) End() { op.watch.waiting[op.phase&1].Add(-1) }
+
+// EndRead ends a read. The page cache may have served it, so it shows progress only if it has waited.
+func (op Op) EndRead() {
+	op.End()
+	if checks := op.watch.phase.Load()>>1 - op.phase>>1; checks >= 2 {
+		op.watch.noteProgress()
 	}
 }
 
 // EndOnDisk ends an operation that the disk itself has answered, such as a sync.
 func (op Op) EndOnDisk() {
-	op.watch.waiting[op.phase&1].Add(-1)
+	op.End()
 	op.watch.noteProgress()
 }
 

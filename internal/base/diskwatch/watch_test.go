@@ -10,7 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
-// Writes that the page cache takes do not hide a sync that hangs.
+// Reads from the page cache, and writes that the kernel lets pause, do not hide a sync that hangs.
 func TestStallIsReportedOnceAndEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Watch
@@ -18,8 +18,11 @@ func TestStallIsReportedOnceAndEnds(t *testing.T) {
 		w.LogTo(log.Logger())
 		sync := w.Begin()
 		for tick := range 1000 {
+			if tick%100 == 0 {
+				time.AfterFunc(time.Second/2, w.Begin().End)
+			}
 			kit.Advance(10 * time.Millisecond)
-			w.Begin().End()
+			w.Begin().EndRead()
 			if tick < 490 || tick > 520 {
 				kit.Eq(t, "stalled", w.IsStalled(), tick > 500)
 			}
@@ -37,7 +40,7 @@ func TestStallIsReportedOnceAndEnds(t *testing.T) {
 
 // A long operation is no stall while others get answers, be they syncs or reads that had to wait.
 func TestSlowDiskIsNotStalled(t *testing.T) {
-	for _, end := range []func(Op){Op.End, Op.EndOnDisk} {
+	for _, end := range []func(Op){Op.EndRead, Op.EndOnDisk} {
 		synctest.Test(t, func(t *testing.T) {
 			var w Watch
 			defer w.Begin().End()
@@ -75,6 +78,20 @@ func TestSpanLeavesOutSilences(t *testing.T) {
 	})
 }
 
+// Only a stall is to blame, also for work that has run out of time before the silence became one.
+func TestShortSilenceIsNotToBlame(t *testing.T) {
+	for silence, want := range map[time.Duration]bool{StallAfter - time.Second: false, time.Minute: true} {
+		synctest.Test(t, func(t *testing.T) {
+			var w Watch
+			span := w.Span(time.Now())
+			time.AfterFunc(silence, w.Begin().EndOnDisk)
+			kit.Advance(time.Second)
+			kit.Eq(t, "to blame", span.AwaitBlame(), want)
+			kit.Advance(time.Minute)
+		})
+	}
+}
+
 func TestResultThatComesLateIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Watch
@@ -90,8 +107,8 @@ func TestResultThatComesLateIsDiscarded(t *testing.T) {
 				return takes, nil
 			}, func(value time.Duration) { discarded <- value })
 		}
-		const barelyLate = time.Second + checkInterval/2
-		kit.Eq(t, "on a working disk", kit.Must(call(barelyLate))(t), barelyLate)
+		const late = 2 * time.Second
+		kit.Eq(t, "on a working disk", kit.Must(call(late))(t), late)
 
 		began := time.Now()
 		_, err := call(time.Hour)

@@ -233,7 +233,7 @@ func (l *Lease) doubtAfter(a *Ack) rules.Doubt {
 // dead. That does not hold for a handler that has waited for a stalled disk.
 func (l *Lease) withOverrun(a Ack) Ack {
 	isLate := l.overrun || (l.limit != nil && l.handedOut && !l.queue().Now.Before(l.deadline))
-	if !isLate || a.Type == Accept || (a.Type == Return && l.IsHeldUpByDisk()) {
+	if !isLate || a.Type == Accept || (a.Type == Return && l.attempt.IsToBlame()) {
 		return a
 	}
 	if !l.overrun {

@@ -171,8 +171,8 @@ func (l *Lease) cancel() {
 	}
 }
 
-// IsHeldUpByDisk reports whether a stall of the disk is the likely reason if the attempt runs out of time. It needs no lock.
-func (l *Lease) IsHeldUpByDisk() bool { return l.attempt.IsToBlame() }
+// Span returns the time since the lease was handed out. It needs no lock.
+func (l *Lease) Span() diskwatch.Span { return l.attempt }
 
 // Job returns the job as the table has it, which must not be changed. It needs the lock.
 func (l *Lease) Job() *jobtable.Job { return &l.job }
@@ -234,7 +234,9 @@ func (l *Lease) noteEnd(a Ack) {
 		ended = q.Now.Sub(q.Clock.Began)
 	}
 	l.set.totals.Times.Run.Observe(ended - l.started)
-	l.set.core.NoteRun(ended - l.started - l.attempt.Lost())
+	if took := ended - l.started - l.attempt.Lost(); took >= 0 { // a silence may have begun after the acknowledgement
+		l.set.core.NoteRun(took)
+	}
 	if l.kind != nil {
 		l.kind.Run.Observe(ended - l.started)
 	}

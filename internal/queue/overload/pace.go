@@ -18,10 +18,11 @@ import (
 type Pace struct {
 	runTime, gap average
 
-	fadedAt   time.Time
-	lastStart time.Time
-	inWork    int64 // jobs after the last start
-	hasIdled  bool  // a worker has found no job, in the round of the last start or since
+	fadedAt    time.Time
+	lastStart  time.Time
+	lostToDisk time.Duration // at the last start
+	inWork     int64         // jobs after the last start
+	hasIdled   bool          // a worker has found no job, in the round of the last start or since
 }
 
 // average is the mean of the recent samples but the longest, in seconds.
@@ -79,6 +80,8 @@ type Round struct {
 	Started  int64 // jobs
 	InWork   int64 // jobs afterwards
 	HasIdled bool  // a worker has found no job
+	// LostToDisk is for how long the disk has been silent so far. That time is no part of a gap.
+	LostToDisk time.Duration
 }
 
 // NoteRound counts the starts of a round. A gap counts as at most longestGap, so that outages do not set the pace for long.
@@ -89,9 +92,9 @@ func (p *Pace) NoteRound(r Round, now time.Time, longestGap time.Duration) {
 	}
 	var gap time.Duration
 	if !p.hasIdled && !p.lastStart.IsZero() {
-		gap = min(now.Sub(p.lastStart), longestGap)
+		gap = min(max(now.Sub(p.lastStart)-(r.LostToDisk-p.lostToDisk), 0), longestGap)
 	}
-	p.lastStart = now
+	p.lastStart, p.lostToDisk = now, r.LostToDisk
 	p.inWork = r.InWork
 	p.hasIdled = r.HasIdled
 	p.gap.add(gap.Seconds(), float64(r.Started), p.window())

@@ -66,7 +66,7 @@ func (d *disk) newFile(osf *os.File, name string, size, limit int64, write bool)
 func (f *diskFile) Name() string { return f.name }
 
 func (f *diskFile) ReadAt(p []byte, off int64) (int, error) {
-	defer f.fs.watch.Begin().End()
+	defer f.fs.watch.Begin().EndRead()
 	return f.readPlain(p, off)
 }
 

@@ -67,7 +67,7 @@ func (r *residency) loadChunk(chunk int, from, end int64) bool {
 			requestRead(f.osf, at, min(chunkBytes, f.written.Load()-at))
 		}
 	}
-	op.End()
+	op.EndRead()
 	if errors.Is(err, errors.ErrUnsupported) {
 		f.fs.cannotPopulate.Store(true)
 	}

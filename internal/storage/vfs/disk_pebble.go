@@ -117,7 +117,7 @@ type pebbleDiskFile struct {
 }
 
 func (f pebbleDiskFile) ReadAt(p []byte, off int64) (int, error) {
-	defer f.watch.Begin().End()
+	defer f.watch.Begin().EndRead()
 	return f.File.ReadAt(p, off)
 }
 

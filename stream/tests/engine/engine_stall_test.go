@@ -100,6 +100,9 @@ func TestCallsReturnDuringAStall(t *testing.T) {
 		delete(all, "CommitAsync")
 		all["NewProducer"] = func() error { return errOnly(c.NewProducer(ctx, stream.ProducerConfig{Name: "p"})) }
 		all["NewProducer of transactions"] = func() error { return errOnly(c.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "y"})) }
+		all["NewConsumer"] = func() error {
+			return errOnly(c.NewConsumer(ctx, stream.ConsumerConfig{Group: "h", Topics: []string{"t"}}))
+		}
 		all["Txn.Abort"] = func() error { return c.txn.Abort(ctx) }
 		return all
 	}
@@ -127,6 +130,20 @@ func TestCallsReturnDuringAStall(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A deferred Close after a signal has an ended context, and may be the first call to meet the stall.
+func TestCloseWithAnEndedContextDuringAStall(t *testing.T) {
+	withStallRig(t, func(r *stallRig) {
+		c := rig.NewConsumer(r, r.eng, stream.ConsumerConfig{Group: "g", Topics: []string{"t"}})
+		rig.Poll(r, c, 1)
+		streamtest.SlowNextSync(r, r.eng, "", time.Minute)
+		ended, cancel := context.WithCancel(r.Context())
+		cancel()
+		began := time.Now()
+		_ = c.Close(ended) // it has no time to commit
+		kit.Eq(r, "wait", time.Since(began).Truncate(time.Second), 0)
+	})
 }
 
 // A caller that repeats a Commit of unknown outcome learns the outcome.
@@ -231,6 +248,27 @@ func TestPollsGoOnBesideAnAutomaticCommit(t *testing.T) {
 		kit.Eq(r, "committed", r.committed(), 1)
 		rig.Poll(r, c, 1)
 		kit.Eq(r, "commits", commits, commitLog{2, 1, 22})
+	})
+}
+
+// OnCommit gets commits in their order, also if the callback of an earlier commit is slow.
+func TestOnCommitKeepsTheOrderBehindACallback(t *testing.T) {
+	withStallRig(t, func(r *stallRig) {
+		var commits commitLog
+		c := rig.NewConsumer(r, r.eng, stream.ConsumerConfig{
+			Group: "g", Topics: []string{"t"}, CommitInterval: time.Second, Interceptors: []stream.ConsumerInterceptor{&commits},
+		})
+		r.write(rig.NewProducer(r, r.eng, stream.ProducerConfig{}), 10)
+		rig.Poll(r, c, 10)
+		commits = nil // that of its start
+		r.stall(10 * time.Second)
+		c.CommitAsync(rig.OffsetAt(rig.TP("t", 0), 1), func(stream.Offsets, error) { time.Sleep(time.Second) })
+		c.CommitAsync(rig.OffsetAt(rig.TP("t", 0), 2), nil)
+		kit.Advance(2 * time.Second)
+		rig.Poll(r, c, 1)
+		kit.Advance(time.Minute)
+		rig.Poll(r, c, 1)
+		kit.Eq(r, "commits", commits, commitLog{1, 2, 10})
 	})
 }
 
