@@ -28,6 +28,8 @@ func (r *Reader) GetBy(ctx context.Context, query Query) (Job, error) {
 scan:
 	for job, err := range r.Scan(ctx, query) {
 		switch {
+		case err != nil && ctx.Err() != nil:
+			return Job{}, err
 		case err != nil:
 			unreadable = errors.Join(unreadable, err)
 		case job.Status.State.IsDead():
