@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/runnelmq/runnel/group"
+	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -47,6 +48,7 @@ type Offsets struct {
 	b       *Broker
 	clamped atomic.Int64 // calls of ReportClamped
 	holds   offsetHolds
+	syncs   diskwatch.Line // of commits
 }
 
 // Commit is an offset to be committed.
@@ -172,7 +174,7 @@ func (of *Offsets) commitFenced(ctx context.Context, id group.Identity, cs []Com
 	}); err != nil {
 		return err
 	}
-	return of.b.disk.Detach(ctx, wait)
+	return of.syncs.Detach(ctx, of.b.disk, wait)
 }
 
 // PrepareLogs makes sure that each log will be durable up to its offset by the time the commit is durable. If a log has few unsynced

@@ -2,6 +2,7 @@ package diskwatch
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
@@ -31,7 +32,8 @@ func Result[T any](ctx context.Context, w *Watch, change func() (T, error), disc
 		defer close(done)
 		value, err = change()
 	}()
-	if chans.Await(ctx, done) == nil || w.AwaitUnlessSilent(context.Background(), done, 0) {
+	left := w.await(ctx, done)
+	if left == nil {
 		return value, err
 	}
 	if discard != nil {
@@ -42,7 +44,62 @@ func Result[T any](ctx context.Context, w *Watch, change func() (T, error), disc
 			}
 		}()
 	}
-	return *new(T), kafka.OutcomeUnknown(kafka.ContextError(ctx))
+	return *new(T), left
+}
+
+// await returns nil once done is closed, or kafka.ErrOutcomeUnknown once ctx has ended and the disk is silent.
+func (w *Watch) await(ctx context.Context, done <-chan struct{}) error {
+	if chans.Await(ctx, done) == nil || w.AwaitUnlessSilent(context.Background(), done, 0) {
+		return nil
+	}
+	return kafka.OutcomeUnknown(kafka.ContextError(ctx))
+}
+
+// Line is for waits that end in the order in which they begin, such as those for the syncs of one file. One goroutine makes all of them,
+// since one for each would cost many callers a tenth of their rate. The zero value is ready.
+type Line struct {
+	mu    sync.Mutex
+	waits []func() // the first is running
+}
+
+// Detach is like Watch.Detach, but calls wait after the earlier waits of the line.
+func (l *Line) Detach(ctx context.Context, w *Watch, wait func() error) error {
+	if w == nil || ctx.Done() == nil {
+		return wait()
+	}
+	var err error
+	done := make(chan struct{})
+	l.mu.Lock()
+	l.waits = append(l.waits, func() {
+		err = wait()
+		close(done)
+	})
+	if len(l.waits) == 1 {
+		go l.run(l.waits[0])
+	}
+	l.mu.Unlock()
+	if left := w.await(ctx, done); left != nil {
+		return left
+	}
+	return err
+}
+
+func (l *Line) run(wait func()) {
+	for ; wait != nil; wait = l.next() {
+		wait()
+	}
+}
+
+// next removes the first wait, and returns the next one or nil.
+func (l *Line) next() func() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.waits[0] = nil
+	l.waits = l.waits[1:]
+	if len(l.waits) == 0 {
+		return nil
+	}
+	return l.waits[0]
 }
 
 // AwaitUnlessSilent reports whether done is closed before ctx ends, and before the disk has been silent for the given time.

@@ -555,7 +555,7 @@ func (b *Batch) Commit(sync bool) error {
 }
 
 // CommitNoWait is like Commit(true), but does not wait for the sync. When it returns no error, the batch is visible, and will be
-// durable before every batch that begins later. The same goroutine must then call wait, which waits for the sync.
+// durable before every batch that begins later. The caller must then have wait called once, which waits for the sync.
 func (b *Batch) CommitNoWait() (wait func() error, err error) {
 	defer b.announceOffsets()
 	if err := b.s.pinDB(); err != nil {

@@ -22,7 +22,7 @@ const (
 )
 
 // Linux caches a write in folios that are no larger than the write, and each folio costs its writer and every reader. So a writer in bulk
-// creates one large folio before it writes into it. That makes the benchmark's rows P1 and P8 about a third quicker.
+// creates one large folio before it writes into it.
 const (
 	leastFolio   = 128 << 10
 	largestFolio = 2 << 20
