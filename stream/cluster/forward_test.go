@@ -71,8 +71,9 @@ func TestForwardStartsOfflineAndKeepsRecordsWhole(t *testing.T) {
 		create(t, b.Engine, "t", 2)
 		kit.Check(t, e.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{Partitions: 2, DeleteFinished: true}))
 		job := stream.Header{Key: stream.HeaderJobID, Value: []byte("id")}
+		token := stream.Header{Key: "runnel.outbox", Value: []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")}
 		streamtest.ProduceRecords(t, e, "t",
-			stream.Record{Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h"}, job}},
+			stream.Record{Partition: 1, Key: []byte("k"), Value: []byte("v"), Headers: []stream.Header{{Key: "h"}, token, job}},
 			stream.Record{Partition: 1, Key: []byte{}, Timestamp: time.UnixMilli(0)},
 			stream.Record{Value: []byte{}})
 		want := streamtest.ReadAll(t, e, "t")

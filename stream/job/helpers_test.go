@@ -279,3 +279,13 @@ func sized[T any](r *rig, small, full T) T {
 }
 
 func errOf[T any](_ T, err error) error { return err }
+
+// wantDistinctEvents lets a minute pass, and checks how many events there are, and how many different ones.
+func (r *rig) wantDistinctEvents(all, distinct int) {
+	r.Helper()
+	kit.Advance(time.Minute)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	kit.Eq(r, "events", len(r.events), all)
+	kit.Eq(r, "distinct events", len(slices.Compact(slices.Sorted(slices.Values(r.events)))), distinct)
+}

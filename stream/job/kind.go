@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -45,7 +46,8 @@ func (k *Kind[A]) checkName() error {
 }
 
 // Record returns a job as a record, for Job.Finish, All, a transaction, cron.Job.WithRecord or package outbox. q gives the
-// default topic, and may be nil if the kind has a Topic. The record shares the values of the headers.
+// default topic, and may be nil if the kind has a Topic. The record shares the values of the headers. It leaves out the token of
+// another job, so you can pass the headers of a job or a record on.
 //
 // Errors: stream.ErrInvalidConfig; stream.ErrInvalidRecord if the arguments do not encode, the id is too long, or
 // stream.Replace lacks an id.
@@ -82,7 +84,7 @@ func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Reco
 	if r.Key == nil && len(id) > 0 {
 		r.Key = id
 	}
-	r.Headers = append(make([]stream.Header, 0, len(headers)+1), headers...)
+	r.Headers = records.WithoutToken(headers)
 	r.Headers = append(r.Headers, stream.Header{Key: stream.HeaderKind, Value: []byte(k.Name)})
 	return r, nil
 }

@@ -181,3 +181,25 @@ func TestFinishEnqueuesTheNextRound(t *testing.T) {
 		r.wantEvents("a a+ a++")
 	})
 }
+
+// Jobs to which a handler passes the headers of a row's job do not share its token.
+func TestRecordDropsAToken(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		r.run(func(ctx ctxType, j *textJob) error {
+			r.record(j.Token())
+			if j.Args != "order" {
+				return nil
+			}
+			for range 3 {
+				if _, err := flow.Enqueue(ctx, r.q, "pay", j.Headers...); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		row := kit.Must(flow.Record(r.q, "order"))(r)
+		row.Headers = append(row.Headers, stream.Header{Key: "runnel.outbox", Value: []byte(strings.Repeat("A", 26))})
+		streamtest.ProduceRecords(r, r.client, "jobs", row)
+		r.wantDistinctEvents(4, 4)
+	})
+}

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -26,9 +25,7 @@ var errBadRecord = fmt.Errorf("%w: the column record is not what Add writes", st
 
 // withToken returns r as the relay produces it. A record that is passed on loses the token of its earlier row.
 func withToken(r stream.Record, token string) stream.Record {
-	headers := make([]stream.Header, 0, len(r.Headers)+1)
-	headers = slices.DeleteFunc(append(headers, r.Headers...), records.IdentifiesJob)
-	r.Headers = append(headers, stream.Header{Key: tokenHeader, Value: []byte(token)})
+	r.Headers = records.WithToken(r.Headers, token)
 	return r
 }
 

@@ -5,6 +5,7 @@
 //
 //   - An identity follows from the record alone, so it costs a queue no stored byte, and any release can be the keeper.
 //   - Name and Token never change for a record. Databases and other services have stored them.
+//   - A Deriver's tokens stay the same in all releases, since another release may repeat the call after a restore.
 package identity
 
 import (
@@ -24,7 +25,7 @@ type Record struct {
 	Offset    int64  // at which it was first stored; see HeaderOrigin
 	Timestamp int64  // ms
 	Checksum  uint32 // see Checksum
-	Row       string // the token of its row in an outbox; "": none
+	Row       string // the token in its header, which is that of its row in an outbox, or a derived one; "": none
 }
 
 // Of returns the identity of a record that was first stored at an offset. It keeps none of the bytes.
@@ -81,6 +82,54 @@ func Digest(text string) string {
 }
 
 const digestLength = 32
+
+// HideDerivedToken returns the headers as a handler gets them: without a token that the program has not asked for, and would pass on
+// if it copied them. The token of an outbox's row stays. It changes no header, and the result may share them.
+func HideDerivedToken(headers []kafka.Header) []kafka.Header {
+	isDerived := func(h kafka.Header) bool {
+		// A job that has continued has a second header with this prefix. The token of a row is shorter than a Digest.
+		return strings.HasPrefix(h.Key, kafka.HeaderOutbox) && len(h.Value) == digestLength && containsDigest(h.Value)
+	}
+	switch first := slices.IndexFunc(headers, isDerived); {
+	case first < 0:
+		return headers
+	case len(headers) == 1:
+		return nil
+	case first == len(headers)-1:
+		return slices.Clip(headers[:first])
+	}
+	return slices.DeleteFunc(slices.Clone(headers), isDerived)
+}
+
+// Deriver gives tokens to the records of one call, such as Finish. If the call is made again after a restore, its records get the same
+// tokens, in whatever order they come. Use it for one call only.
+type Deriver struct {
+	// Origin names the call among all calls of all installations.
+	Origin string
+
+	equal map[string]int // how many records there have been, by the digest of their content
+}
+
+// Token returns the token of the call's next record. Of the headers only the kind and the id count, since due times and traces differ
+// from one attempt to the next.
+func (d *Deriver) Token(topic string, key, value []byte, headers []kafka.Header) string {
+	var kind, id []byte
+	for _, h := range headers {
+		switch h.Key {
+		case kafka.HeaderKind:
+			kind = h.Value
+		case kafka.HeaderJobID:
+			id = h.Value
+		}
+	}
+	content := Digest(fmt.Sprintf("%+q %+q %+q %+q %x", topic, kind, id, key, sha256.Sum256(value)))
+	if d.equal == nil {
+		d.equal = map[string]int{}
+	}
+	before := d.equal[content]
+	d.equal[content]++
+	return Digest(fmt.Sprintf("%s %d of %s", content, before, d.Origin))
+}
 
 // containsDigest reports whether a text has a part with the form of a Digest.
 func containsDigest(text []byte) bool {

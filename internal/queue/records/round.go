@@ -27,6 +27,16 @@ func IdentifiesJob(h kafka.Header) bool {
 	return h.Key == kafka.HeaderOutbox || h.Key == HeaderOutboxRow || h.Key == HeaderRound
 }
 
+// WithoutToken returns a copy of the headers without those that identify a job. The copy has room for one more header.
+func WithoutToken(headers []kafka.Header) []kafka.Header {
+	return slices.DeleteFunc(append(make([]kafka.Header, 0, len(headers)+1), headers...), IdentifiesJob)
+}
+
+// WithToken returns a copy of the headers that ends with a token, in place of the headers that identify another job.
+func WithToken(headers []kafka.Header, token string) []kafka.Header {
+	return append(WithoutToken(headers), kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(token)})
+}
+
 // Contents returns the value and the headers of the job's present round. They share their bytes with the record.
 func (r *Record) Contents() (value []byte, headers []kafka.Header) {
 	headers = r.AppendHeaders(nil)
