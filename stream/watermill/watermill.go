@@ -2,8 +2,10 @@
 // groups, keeps order within a partition, and delivers at least once.
 //
 // A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of watermill-kafka's default
-// marshaler. A job's id and due time arrive as the metadata runnel.id and runnel.due. A cluster without FullQueues refuses a published
-// message that has them. On a cluster, a publisher needs the rights of a producer, and a subscriber the rights of a consumer.
+// marshaler. A delivered message has no metadata that begins with "runnel.", so a handler can copy its metadata to new messages without
+// making them the same job. RecordOf returns all headers. To give a job an id or a due time, publish it with the metadata runnel.id or
+// runnel.due. A cluster without FullQueues refuses such a message. On a cluster, a publisher needs the rights of a producer, and a
+// subscriber the rights of a consumer.
 //
 // See [the guide to Watermill].
 //
@@ -16,6 +18,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -23,7 +26,11 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-const uuidHeader = "_watermill_message_uuid"
+const (
+	uuidHeader = "_watermill_message_uuid"
+	// ownHeaders begins the names of Runnel's headers. They describe one record, and Watermill's programs often copy all metadata.
+	ownHeaders = "runnel."
+)
 
 // closeTimeout checks a configured CloseTimeout, and applies the default. A router gives everything 30 s.
 func closeTimeout(configured time.Duration) (time.Duration, error) {
@@ -53,7 +60,7 @@ func toMessage(ctx context.Context, r stream.Record) *message.Message {
 	for _, h := range r.Headers {
 		if h.Key == uuidHeader {
 			m.UUID = string(h.Value)
-		} else {
+		} else if !strings.HasPrefix(h.Key, ownHeaders) {
 			m.Metadata[h.Key] = string(h.Value)
 		}
 	}
@@ -62,8 +69,9 @@ func toMessage(ctx context.Context, r stream.Record) *message.Message {
 
 type recordKey struct{}
 
-// RecordOf returns the record of a message that a Subscriber delivered, for its key, partition, offset and timestamp.
-// The value shares its bytes with the payload. It reports false if the message's context is not from a Subscriber.
+// RecordOf returns the record of a message that a Subscriber delivered, for its key, partition, offset, timestamp and
+// headers runnel.*. The value shares its bytes with the payload. It reports false if the message's context is not from a
+// Subscriber.
 func RecordOf(m *message.Message) (stream.Record, bool) {
 	r, ok := m.Context().Value(recordKey{}).(stream.Record)
 	return r, ok

@@ -180,3 +180,20 @@ func TestSubscriptionOutlivesAFailedPartition(t *testing.T) {
 		}
 	})
 }
+
+// A handler may copy a message's metadata to its outputs, which must not make them one job.
+func TestMetadataHasNoHeadersOfRunnel(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		sent := msg("order")
+		sent.Metadata = message.Metadata{"shop": "north", stream.HeaderJobID: "7", "runnel.outbox": strings.Repeat("A", 26)}
+		p := publisher(t, eng)
+		defer p.Close()
+		kit.Check(t, p.Publish("t", sent))
+
+		got := <-subscribe(t, subscriber(t, eng, inGroup("g")))
+		defer got.Ack()
+		kit.Eq(t, "metadata", got.Metadata, message.Metadata{"shop": "north"})
+		record, _ := watermill.RecordOf(got)
+		kit.Eq(t, "id in the record", record.Headers[1], stream.JobID("7"))
+	})
+}
