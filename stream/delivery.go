@@ -88,7 +88,8 @@ func (d *Delivery) check(ctx context.Context) error {
 // The result may be nil. It goes to Jobs.Wait, to the job's parent, and into the history; see QueueConfig.KeepFinished.
 //
 // The records may go to any topics, and are partitioned by their keys. They are part of a transaction, so queues and
-// ReadCommitted consumers see them once. A record without the header traceparent gets the job's trace headers.
+// ReadCommitted consumers see them once. A record without the header traceparent gets the job's trace headers. Each
+// record gets a token that derives from the job's, in the header runnel.outbox; see Token.
 //
 // A record that goes to a topic of this queue and has the job's own id is the job's next round. Finish gives it the header
 // Replace, so that DedupWindow does not drop it as a duplicate. If another record replaces the job meanwhile, the next round does not
@@ -103,7 +104,9 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 		return err
 	}
 	records := d.copyNext(next)
-	d.deriveOutboxTokens("", records)
+	if d.setsTokens(records) {
+		d.deriveTokens("", records)
+	}
 	return d.attempt().Finish(ctx, result, records)
 }
 
@@ -112,7 +115,8 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 // handler can skip the work that an earlier attempt has done, or show its progress. Save keeps none of its arguments.
 //
 // The name has 1 to 1024 bytes, and does not begin with "signal:". The records are handled as in Finish. A record with the
-// header Child becomes a child of the job, which costs a second sync.
+// header Child becomes a child of the job, which costs a second sync. Only the first Save of a name derives the tokens of its records,
+// so give each batch of records a name of its own.
 //
 // After ErrOutcomeUnknown, return the error, and check with Saved in the next attempt. Errors: ErrInvalidRecord for an invalid
 // name, or a name that a child already has; ErrInvalidConfig for a child in a topic of another queue; those of Finish.
@@ -134,12 +138,9 @@ func (d *Delivery) save(ctx context.Context, note client.Note, next []Record) er
 		return fmt.Errorf("%w: the note %.100q would be a signal, which only Jobs.Signal sets", kafka.ErrInvalidRecord, name)
 	}
 	records := d.copyNext(next)
-	if len(records) > 0 && d.hasHeader(kafka.HeaderOutbox) {
-		// The records of a note that is set again are further jobs, even if they look the same.
-		if _, isSet, err := d.Saved(name); err != nil {
+	if d.setsTokens(records) {
+		if err := d.setTokensOfSave(&note, records); err != nil {
 			return err
-		} else if !isSet {
-			d.deriveOutboxTokens(name, records)
 		}
 	}
 	return d.attempt().Save(ctx, note, records)

@@ -2,13 +2,11 @@ package stream
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/base32"
-	"fmt"
 	"slices"
 
+	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/client"
-	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/records"
 )
 
@@ -43,20 +41,36 @@ func (d *Delivery) copyNext(next []Record) []Record {
 	return copies
 }
 
-// deriveOutboxTokens gives each record an outbox token that is derived from the job's outbox token, if the job has one. If the job runs
-// again after a restore, its records get the same tokens, so outbox.Once recognises them. call must name a call that the job
-// makes only once.
-func (d *Delivery) deriveOutboxTokens(call string, next []Record) {
-	token, ok := d.header(kafka.HeaderOutbox)
-	if !ok {
-		return
+// setsTokens reports whether the delivery decides on the tokens of these records. A keeper's delivery for a worker's call does not: it
+// is not bound to the job's record, and the worker has set the tokens.
+func (d *Delivery) setsTokens(next []Record) bool { return len(next) > 0 && hidden.Of(d).Queue() != "" }
+
+// setTokensOfSave derives the tokens for the first Save of a note. The records of a later one are further jobs, even if they look the
+// same, so they only lose the tokens that they have from other jobs.
+func (d *Delivery) setTokensOfSave(note *client.Note, next []Record) (err error) {
+	isSet := false
+	if !note.IsFirst {
+		if _, isSet, err = d.Saved(note.Name); err != nil {
+			return err
+		}
+	}
+	if !isSet {
+		d.deriveTokens(note.Name, next)
+		return nil
 	}
 	for i := range next {
+		next[i].Headers = records.WithoutToken(next[i].Headers)
+	}
+	return nil
+}
+
+// deriveTokens gives each record a token that is derived from the job's. If the job runs again after a restore, its records get the
+// same tokens. call must name a call that the job makes only once.
+func (d *Delivery) deriveTokens(call string, next []Record) {
+	deriver := identity.Deriver{Origin: "job " + d.Token() + " " + call}
+	for i := range next {
 		r := &next[i]
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %q %q", token, d.Topic, call, i, r.Key, r.Value))
-		derived := base32.StdEncoding.AppendEncode(nil, sum[:20])
-		r.Headers = slices.DeleteFunc(r.Headers, records.IdentifiesJob)
-		r.Headers = append(r.Headers, Header{Key: kafka.HeaderOutbox, Value: derived})
+		r.Headers = records.WithToken(r.Headers, deriver.Token(r.Topic, r.Key, r.Value, r.Headers))
 	}
 }
 

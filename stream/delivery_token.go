@@ -12,12 +12,13 @@ type deliveryOrigin struct {
 	offset int64 // the record's current offset
 }
 
-// Bind attaches a new delivery to its queue and its attempt, and records the job's identity. It also removes the header that a
-// move has added, so that interceptors and handlers get the record as it was before the move. Call it before any other use of the
-// delivery.
+// Bind attaches a new delivery to its queue and its attempt, and records the job's identity. It also removes a derived token
+// and the header that a move has added, so that interceptors and handlers get the record as the program made it. Call it before any
+// other use of the delivery.
 func (in *deliveryInside) Bind(d *Delivery, queue string, a attempt) {
 	in.Attempt = a
 	in.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
+	d.Headers = identity.HideDerivedToken(d.Headers)
 }
 
 // cutOrigin removes the header that a move has added, and returns the record's identity.
@@ -32,11 +33,21 @@ func (r *Record) cutOrigin() identity.Record {
 // digits. The token is the same in each attempt, after a restore, after a move, and for an outbox row that is sent again. Do not
 // use Offset as such a key, since a restore or a move gives the offset to another job.
 //
+// A job also keeps its token if a restore has lost it, and its source enqueues it again. That holds for
+//
+//   - the records of Finish and of the first Save of a name, which include the children and undos of package job;
+//   - the jobs that a handler of package state produces;
+//   - a tick of package cron, and the job that a stored message of job.SendOrStart starts.
+//
+// For the first two, the record must have the same topic, kind, id, key and value again, so keep the time and random numbers out of them.
+// Such a token is in the header runnel.outbox, which consumers and Jobs.List see, but a Delivery does not have. If you produce such a
+// record to its topic again, it has the same token. For a new token, remove the header, as job.Kind.Record does.
+//
 // Every other job has a different token. That includes:
 //
 //   - another job with the same ID;
 //   - the same record in another queue;
-//   - a job that is enqueued again after a restore, even by Finish or by a parent;
+//   - a job that Enqueue or a producer sends a second time, even from a handler;
 //   - each round of job.Job.Continue, which outbox.Once also treats as another job.
 func (d *Delivery) Token() string {
 	if d == nil {
@@ -53,11 +64,14 @@ func (d *Delivery) Token() string {
 // Queue returns the name of the delivery's queue, or "" if the application has made the delivery.
 func (in *deliveryInside) Queue() string { return in.origin.queue }
 
-// FirstOffset returns the offset that the record had before any move.
-func (in *deliveryInside) FirstOffset(d *Delivery) int64 {
-	if in.origin.queue != "" && d.Offset == in.origin.offset {
-		return in.origin.record.Offset
-	}
+// Identity returns the identity of the delivery's record by its present fields, and by the headers that Bind has removed. Its
+// Checksum leaves out the key and the value.
+func (in *deliveryInside) Identity(d *Delivery) identity.Record {
 	first, _ := identity.CutOrigin(d.Headers, d.Offset)
-	return first
+	record := identity.Of(TopicPartition{Topic: d.Topic, Partition: d.Partition}, first, d.Timestamp.UnixMilli(), nil, nil, d.Headers)
+	if in.origin.queue != "" && d.Offset == in.origin.offset {
+		record.Offset = in.origin.record.Offset
+		record.Row = in.origin.record.Row
+	}
+	return record
 }

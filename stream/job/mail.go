@@ -2,6 +2,7 @@ package job
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -10,7 +11,9 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/mail"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -48,7 +51,8 @@ func Send[T any](ctx context.Context, q *Queue, id, box, key string, value T) er
 // If the id has no open job and the queue or the key of start is full, the call waits for room or fails, as Enqueue does. After
 // stream.ErrFull, the message is not stored. No bound refuses a message to an open job, or the job that such a message starts later.
 //
-// The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored.
+// The queue produces start itself, like the records of Job.Finish. So it passes no interceptor, and its Timestamp is ignored. If a
+// restore brings the message back, the job that it starts again has the same stream.Delivery.Token.
 //
 // Errors: those of Send, except stream.ErrUnknownJob. start counts towards the bytes of the box. The error is stream.ErrRecordTooLarge if
 // start exceeds 1 MiB, stream.ErrInvalidRecord if it has no id or has stream.Replace, and stream.ErrInvalidConfig if its topic is not one
@@ -65,7 +69,9 @@ func SendOrStart[T any](ctx context.Context, q *Queue, start stream.Record, box,
 	if err != nil {
 		return err
 	}
-	record := &jobtable.StartRecord{Topic: start.Topic, Partition: -1, Key: start.Key, Value: start.Value, Headers: start.Headers}
+	// The token is stored with the message, so a queue that enqueues start again after a restore enqueues the same job.
+	headers := records.WithToken(start.Headers, identity.Digest(rand.Text()))
+	record := &jobtable.StartRecord{Topic: start.Topic, Partition: -1, Key: start.Key, Value: start.Value, Headers: headers}
 	if placed[0].Offset == client.KeepsPartition {
 		record.Partition = max(placed[0].Partition, -1)
 	}

@@ -22,13 +22,13 @@ import (
 // belongs to the step if it passes the step's context. The change is remembered for Config.KeepOnce, and beyond that while the job is
 // open or dead.
 //
-// Once identifies a job by its topic and the token of its row, so a row that is produced again is the same job. The records that such a
-// job passes to Finish and Save are recognized too, if they have the same keys and values. Any other job is identified by its topic,
-// partition and timestamp, and by the offset that it had before any move.
+// Once identifies a job by its topic and the token of its row, so a row that is produced again is the same job. So is a next job, a
+// child, a tick or a processor's job that is enqueued again after a restore; see stream.Delivery.Token. Any other job is identified by its
+// topic, partition and timestamp, and by the offset that it had before any move.
 //
-// The token is in the header runnel.outbox. If you produce a copy of a job to the same topic as a new job, remove that header; Add
-// replaces it by itself. A job that a handler enqueues with Enqueue is a new job in each attempt. A job keeps its identity after a move
-// to a cluster, except in a Delivery that you make from a consumer's record.
+// The token is in the header runnel.outbox. If you produce a copy of a job to the same topic as a new job, remove that header; Add,
+// Finish, Save and job.Kind.Record do that by themselves. A job that a handler enqueues with Enqueue is a new job in each attempt. A job
+// keeps its identity after a move to a cluster, except in a Delivery that you make from a consumer's record.
 func (o *Outbox) Once(ctx context.Context, tx *sql.Tx, d *stream.Delivery) (first bool, err error) {
 	ctx = usercode.OrBackground(ctx)
 	query, args, err := o.onceStatement(ctx, d)
@@ -64,7 +64,7 @@ func (o *Outbox) onceStatement(ctx context.Context, d *stream.Delivery) (query s
 		step = inside.Steps.Current(ctx)
 	}
 	// The job is identified by the fields of its delivery, which the caller may have made from a consumer's record.
-	record := identityOf(&d.Record, inside.FirstOffset(d))
+	record := inside.Identity(d)
 	short := fmt.Sprintf("%+q %s", o.scope, record.Name())
 	return o.tables.insertOnce(), []any{onceKey(inside.Queue(), step, short), time.Now().UnixMilli(), short}, nil
 }
@@ -75,11 +75,6 @@ func (o *Outbox) Scope(name string) *Outbox {
 	scoped := *o
 	scoped.scope = name
 	return &scoped
-}
-
-func identityOf(r *stream.Record, firstOffset int64) identity.Record {
-	tp := stream.TopicPartition{Topic: r.Topic, Partition: r.Partition}
-	return identity.Of(tp, firstOffset, r.Timestamp.UnixMilli(), nil, nil, r.Headers)
 }
 
 // The key of a change is its queue and its step, followed by its short key: the scope and the job. Tables also have rows with only a

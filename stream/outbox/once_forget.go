@@ -141,7 +141,8 @@ func (w *sweep) list(ctx context.Context, where queueTopic) (jobs liveJobs) {
 				noteError(queue, err)
 				break
 			}
-			jobs.hashes = append(jobs.hashes, w.hash(identityOf(&j.Record, 0)))
+			tp := stream.TopicPartition{Topic: j.Topic, Partition: j.Partition}
+			jobs.hashes = append(jobs.hashes, w.hash(identity.Of(tp, 0, j.Timestamp.UnixMilli(), nil, nil, j.Headers)))
 		}
 	}
 	slices.Sort(jobs.hashes)

@@ -99,6 +99,30 @@ func TestOnceAfterAMove(t *testing.T) {
 	}
 }
 
+// Next jobs keep their tokens in a move, and Once knows them by those, although a handler does not see the header.
+func TestDerivedTokensAfterAMove(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, e *stream.Engine) {
+		ctx := t.Context()
+		streamtest.CreateTopic(t, e, "payments", 1)
+		pay(t, e, 1)
+		q := kit.Must(e.NewQueue(ctx, paymentQueue))(t)
+		order := kit.Must(q.Receive(ctx, 1))(t)[0]
+		kit.Check(t, order.Finish(ctx, nil, slices.Repeat([]stream.Record{{Topic: "payments"}}, payments)...))
+		ds, before := attemptPayments(t, q)
+		kit.Check(t, errors.Join(q.Release(ctx, 0, ds...), q.Close(ctx)))
+		for i, r := range streamtest.ReadAll(t, e, "payments")[1:] {
+			kit.Eq(t, "the short key", before[i].onceKey, fmt.Sprintf(`"" payments %s`, r.Headers[0].Value))
+		}
+
+		c := connectToCluster(t, true)
+		kit.Must(cluster.Move(ctx, e, c, cluster.MoveOptions{Switch: true, FullQueues: true}))(t)
+		q = kit.Must(c.NewQueue(ctx, paymentQueue))(t)
+		defer q.Close(ctx)
+		_, after := attemptPayments(t, q)
+		kit.Eq(t, "attempts", after, before)
+	})
+}
+
 // connectToCluster returns the client of a new server. With FullQueues, it takes that for Kafka.
 func connectToCluster(t *testing.T, fullQueues bool) stream.Client {
 	b := streamtest.Kafka(t)

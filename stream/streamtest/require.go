@@ -8,11 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // RequireRecords fails the test with a diff unless got has the keys, values and headers of want, in order. Nil and
-// empty bytes differ. Other fields are not compared.
+// empty bytes differ. Other fields are not compared, nor is a token that Runnel has derived; see stream.Delivery.Token.
 func RequireRecords(t testing.TB, got []stream.Record, want ...stream.Record) {
 	t.Helper()
 	requireSame(t, got, want, func(r stream.Record) string {
@@ -20,7 +21,7 @@ func RequireRecords(t testing.TB, got []stream.Record, want ...stream.Record) {
 		if r.Key != nil {
 			s = quoteBytes(r.Key) + ": " + s
 		}
-		for _, h := range r.Headers {
+		for _, h := range identity.HideDerivedToken(r.Headers) {
 			s += fmt.Sprintf(" [%q: %s]", h.Key, quoteBytes(h.Value))
 		}
 		return s

@@ -210,18 +210,13 @@ func (o *flowOracle) checkToken(step flowStep, token string) {
 	o.owners[token] = step
 }
 
-// restore forgets all after a backup. A child or a round that the backup may lack is made again, as a new job.
+// restore forgets all after a backup. A child or a round that the backup may lack is made again, with the tokens that it had.
 func (o *flowOracle) restore(backupAt int) {
 	jobs := slices.Clone(o.jobs)
 	o.forgetAfter(backupAt)
 	for _, j := range jobs {
 		if !o.events[j].has(jobStored) {
 			o.lostAt[j] = o.tick()
-		}
-	}
-	for step := range o.tokens {
-		if !o.events[step.job].has(jobStored) {
-			delete(o.tokens, step)
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"sync"
 
 	"github.com/runnelmq/runnel/internal/broker"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -138,7 +139,7 @@ type content struct {
 func contentOf(r *stream.Record) content {
 	c := content{key: string(r.Key), value: string(r.Value), noKey: r.Key == nil, tombstone: r.Value == nil}
 	var headers []byte
-	for _, h := range r.Headers {
+	for _, h := range identity.HideDerivedToken(r.Headers) { // a delivery lacks it
 		switch h.Key {
 		case broker.SequenceHeader:
 			continue

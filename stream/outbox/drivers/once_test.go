@@ -161,7 +161,7 @@ func TestOnceHasTheScopeOfItsQueueRoundAndStep(t *testing.T) {
 
 // The rows of a dead job and of a sleeping one outlast KeepOnce, and go when the jobs have ended.
 func TestOnceOutlastsKeepOnceWhileItsJobCanRun(t *testing.T) {
-	const succeeds, dies, sleeps, diesInRoundTwo, roundTwo = 0, 1, 2, 3, 4
+	const succeeds, dies, sleeps, diesInRoundTwo, roundTwo, hasNextJob, nextJob = 0, 1, 2, 3, 4, 5, 6
 	onEachBackend(t, func(w *world) {
 		ctx := w.t.Context()
 		keepOnce := 7 * 24 * time.Hour
@@ -171,6 +171,7 @@ func TestOnceOutlastsKeepOnceWhileItsJobCanRun(t *testing.T) {
 		}
 		w.exec("CREATE TABLE changes (value TEXT)")
 		var isMended atomic.Bool
+		var queue atomic.Pointer[typed.Queue]
 		q, stop := w.runCredits("q", func(ctx context.Context, j *typed.Job[int]) error {
 			switch err := w.changeOnce(ctx, w.box(), j.Delivery, fmt.Sprint(j.Args)); {
 			case err != nil || j.Args == succeeds || isMended.Load():
@@ -179,26 +180,30 @@ func TestOnceOutlastsKeepOnceWhileItsJobCanRun(t *testing.T) {
 				return typed.Sleep(ctx, "long", 100*keepOnce)
 			case j.Args == diesInRoundTwo:
 				return j.Continue(ctx, roundTwo)
+			case j.Args == hasNextJob: // which dies
+				next := kit.Must(credit.Record(queue.Load(), nextJob))(w.t)
+				return j.Finish(ctx, nil, next)
 			}
 			return stream.Reject(errInjected)
 		})
 		defer stop()
+		queue.Store(q)
 		w.addRecords(kit.Must(credit.Record(q, dies))(w.t))
-		for _, args := range []int{succeeds, sleeps, diesInRoundTwo} {
+		for _, args := range []int{succeeds, sleeps, diesInRoundTwo, hasNextJob} {
 			kit.Must(credit.Enqueue(ctx, q, args))(w.t)
 			time.Sleep(time.Millisecond) // the rows of one millisecond stay together
 		}
 		w.settle()
 		pass := func(days time.Duration) { time.Sleep(keepOnce / 7 * days) }
 		pass(6)
-		kit.Eq(w.t, "rows within KeepOnce", w.onceRows(), 5)
+		kit.Eq(w.t, "rows within KeepOnce", w.onceRows(), 7)
 		pass(3)
-		kit.Eq(w.t, "rows after KeepOnce", w.onceRows(), 3)
+		kit.Eq(w.t, "rows after KeepOnce", w.onceRows(), 4)
 
 		isMended.Store(true)
-		kit.Eq(w.t, "jobs that run again", kit.Must(q.Jobs().RunNow(ctx, stream.JobFilter{All: true}))(w.t), 3)
+		kit.Eq(w.t, "jobs that run again", kit.Must(q.Jobs().RunNow(ctx, stream.JobFilter{All: true}))(w.t), 4)
 		pass(9)
-		kit.Eq(w.t, "changes", w.column("changes"), []string{"0", "1", "2", "3", "4"})
+		kit.Eq(w.t, "changes", w.column("changes"), []string{"0", "1", "2", "3", "4", "5", "6"})
 		kit.Eq(w.t, "rows at the end", w.onceRows(), 0)
 		kit.Eq(w.t, "warnings", w.warnings(), "")
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 var withHistory = stream.QueueConfig{KeepFinished: time.Hour}
@@ -368,28 +369,49 @@ func TestBackupKeepsWhatAWaitingJobNeeds(t *testing.T) {
 	})
 }
 
-// The same job, as a restored engine runs it again, gives its records the same tokens of the outbox.
-func TestRecordsOfAJobFromAnOutboxHaveTokensOfTheirOwn(t *testing.T) {
+// The same job, as a restored engine runs it again, gives its records the same tokens, in any order. No record keeps a copied token.
+func TestRecordsOfAJobHaveTokensOfTheirOwn(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		q := r.queue(stream.QueueConfig{})
-		tokensOf := func(token string) (tokens []string) {
-			r.enqueue("", "job", stream.Header{Key: "runnel.outbox", Value: []byte(token)})
+		tokensOf := func(row string, last ...string) map[string][]string {
+			r.enqueue("", "job", stream.Header{Key: "runnel.outbox", Value: []byte(strings.Repeat(row, 26))})
 			d := r.take(q, "job#1")
+			kit.Eq(t, "headers of a row", len(d.Headers), 1)
 			r.ok(d.Save(r.ctx, "step", nil, jobRecord("a"), jobRecord("a")))
-			r.ok(d.Save(r.ctx, "step", nil, jobRecord("a")))
-			r.ok(d.Finish(r.ctx, nil, jobRecord("a", d.Headers...)))
-			next := r.receive(q, 0, "a#1 a#1 a#1 a#1")
+			r.ok(d.Save(r.ctx, "step", nil, jobRecord("again", d.Headers...), jobRecord("again", d.Headers...)))
+			r.ok(d.Finish(r.ctx, nil, jobRecord(last[0], d.Headers...), jobRecord(last[1], d.Headers...)))
+			next := r.receive(q, 0, "a#1 a#1 again#1 again#1 "+last[0]+"#1 "+last[1]+"#1")
 			r.ok(q.Accept(r.ctx, next...))
-			kit.Eq(t, "headers of a repeated Save", next[2].Headers, nil)
-			for _, d := range []*stream.Delivery{next[0], next[1], next[3]} {
-				kit.Eq(t, "headers", len(d.Headers), 1)
-				tokens = append(tokens, string(d.Headers[0].Value))
+			tokens := map[string][]string{"job": {d.Token()}}
+			for _, d := range next {
+				kit.Eq(t, "headers that a handler could copy", d.Headers, nil)
+				tokens[string(d.Value)] = append(tokens[string(d.Value)], d.Token())
 			}
 			return tokens
 		}
-		first := tokensOf("A")
-		kit.Eq(t, "tokens of the second run", tokensOf("A"), first)
-		all := slices.Concat(first, tokensOf("B"), []string{"A", "B"})
-		kit.Eq(t, "distinct tokens", len(slices.Compact(slices.Sorted(slices.Values(all)))), 8)
+		first, second, other := tokensOf("A", "a", "b"), tokensOf("A", "b", "a"), tokensOf("B", "a", "b")
+		all := second["again"]
+		for value := range first {
+			if value != "again" {
+				kit.Eq(t, "tokens of the second run", second[value], first[value])
+			}
+			all = slices.Concat(all, first[value], other[value])
+		}
+		kit.Eq(t, "distinct tokens", len(slices.Compact(slices.Sorted(slices.Values(all)))), 2+7+7)
+	})
+}
+
+// The token counts towards the size of a record, and the error names the limit.
+func TestRecordWithoutRoomForItsToken(t *testing.T) {
+	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
+		r.ok(r.admin().CreateTopic(r.ctx, "small", stream.TopicConfig{Config: map[string]string{"max.message.bytes": "1000"}}))
+		q := r.queue(stream.QueueConfig{})
+		r.enqueue("", "job")
+		d := r.take(q, "job#1")
+		record := stream.Record{Topic: "small", Value: make([]byte, 910)}
+		streamtest.ProduceRecords(t, r.direct(), "small", record)
+		kit.Says(t, d.Finish(r.ctx, nil, record), stream.ErrRecordTooLarge, "1000")
+		record.Value = record.Value[:860]
+		r.ok(d.Finish(r.ctx, nil, record))
 	})
 }
