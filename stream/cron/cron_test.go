@@ -341,20 +341,22 @@ func TestAYearOfSchedules(t *testing.T) {
 	}, streamtest.WithOptions(stream.Options{CleanInterval: time.Hour, Logger: slog.New(slog.DiscardHandler)}))
 }
 
-// producersOnly is a fake of a client. Its other methods panic.
-type producersOnly struct {
+// withoutConsumers is a fake of a client. Its other methods panic.
+type withoutConsumers struct {
 	stream.Client
 	eng *stream.Engine
 }
 
-func (c producersOnly) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
+func (c withoutConsumers) NewProducer(ctx context.Context, config stream.ProducerConfig) (stream.Producer, error) {
 	return c.eng.NewProducer(ctx, config)
 }
 
-func TestRunNeedsOnlyProducersOnceItsTopicExists(t *testing.T) {
+func (c withoutConsumers) Admin() stream.Admin { return c.eng.Admin() }
+
+func TestRunNeedsOnlyProducersAndAnAdmin(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.runFor(time.Minute, hourly)
-		client := producersOnly{eng: r.eng}
+		client := withoutConsumers{eng: r.eng}
 		config := cron.Config{Jobs: []cron.Job{hourly}}
 		stop := streamtest.Go(r.t, func(ctx context.Context) error { return cron.Run(ctx, client, config) })
 		time.Sleep(time.Hour)

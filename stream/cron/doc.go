@@ -10,11 +10,14 @@
 //   - If ticks were missed because the program was down or the disk was full, only the latest is enqueued. The others
 //     are logged.
 //   - A new job gets no tick from before its first start. A job whose schedule or zone has changed gets none from before the change.
+//   - A tick that is enqueued again after a restore has the same stream.Delivery.Token. No other tick has it, in any installation.
 //
 // # Edge cases
 //
 //   - If a job in time.Local moves to a host in another zone, that is a change of its zone.
 //   - If the host gets another name or address, nothing changes.
+//   - A tick's token derives from the id of the topic _runnel_cron, or of the scheduler's topic. So a restored backup counts as the same
+//     installation, even if it runs beside the original.
 //   - If retention removes the records, nothing changes.
 //   - In the metrics, each job of Run is a producer cron.<Name>. A Scheduler counts in the totals of the unnamed producers.
 //   - If the job's topic is deleted and created again, the next start of cron.Run enqueues the latest tick again, and logs the

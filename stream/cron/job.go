@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue/identity"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -28,7 +30,7 @@ type Job struct {
 	Key   []byte
 	Value []byte
 	// Headers are the record's headers. The header runnel.tick is added after them. It holds the tick in milliseconds since 1970, as
-	// decimal text; see Tick.
+	// decimal text; see Tick. The header runnel.outbox follows, with the tick's own token in place of any that Headers has.
 	Headers []stream.Header
 	// SkipIfOpen skips a tick while the job's last record is open, that is neither finished nor dead, in any queue that
 	// has been opened on Topic. QueueConfig.DedupWindow does not matter. Each record gets a stream.JobID of its own for
@@ -103,17 +105,28 @@ func (j Job) invalid(what string) error {
 	return j.describe(fmt.Errorf("%w: %s", stream.ErrInvalidConfig, what))
 }
 
-// record returns the job's record for a tick. scheduler is the name of its Scheduler, or "" with Run.
-func (j Job) record(scheduler string, tick int64) stream.Record {
-	r := stream.Record{Topic: j.Topic, Partition: j.Partition, Key: j.Key, Value: j.Value, Headers: slices.Clip(j.Headers)}
+// source is what enqueues ticks: a Scheduler, or the calls of Run.
+type source struct {
+	scheduler string // its name; "" with Run
+	// topicID is that of the topic with its state. It tells installations apart, since it is random, and a restore keeps it. It is zero
+	// on a cluster whose topics have no ids.
+	topicID [16]byte
+}
+
+// record returns the job's record for a tick.
+func (j Job) record(from source, tick int64) stream.Record {
+	r := stream.Record{Topic: j.Topic, Partition: j.Partition, Key: j.Key, Value: j.Value, Headers: records.WithoutToken(j.Headers)}
 	if r.Key == nil {
 		r.Key = []byte(j.Name)
 	}
 	if j.SkipIfOpen {
-		r.Headers = append(r.Headers, stream.JobID(j.id(scheduler, tick)))
+		r.Headers = append(r.Headers, stream.JobID(j.id(from.scheduler, tick)))
 	}
 	millis := strconv.AppendInt(nil, tick*1000, 10)
 	r.Headers = append(r.Headers, stream.Header{Key: tickHeader, Value: millis})
+	if from.topicID != [16]byte{} {
+		r.Headers = records.WithToken(r.Headers, identity.Digest(fmt.Sprintf("%x %s", from.topicID, j.id(from.scheduler, tick))))
+	}
 	return r
 }
 

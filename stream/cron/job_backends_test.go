@@ -1,7 +1,10 @@
 package cron_test
 
 import (
+	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +38,10 @@ func clientOf(t *testing.T, kind backendtest.Kind) stream.Client {
 	if kind == backendtest.Engine {
 		return server.Engine
 	}
+	return connectWorker(t, server)
+}
+
+func connectWorker(t *testing.T, server *streamtest.KafkaBroker) stream.Client {
 	worker := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial, FullQueues: true}))(t)
 	t.Cleanup(func() { kit.Check(t, worker.Close()) })
 	return worker
@@ -44,16 +51,13 @@ func clientOf(t *testing.T, kind backendtest.Kind) stream.Client {
 func TestSkipIfOpenOnEachBackend(t *testing.T) {
 	kit.Slow(t)
 	job := cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs", SkipIfOpen: true}
-	for name, start := range map[string]func(*rig){
-		"Run":       func(r *rig) { r.start(job) },
-		"Scheduler": func(r *rig) { r.schedule(job) },
-	} {
+	for name, start := range starters {
 		t.Run(name, func(t *testing.T) {
 			withEachBackend(t, func(r *rig) {
 				ctx := r.t.Context()
 				kit.Check(r.t, r.queue(stream.QueueConfig{Group: "closed"}).Close(ctx))
 				q := r.queue(stream.QueueConfig{Group: "busy", Lease: time.Hour})
-				start(r)
+				start(r, job)
 				first := kit.Must(q.Receive(ctx, 1))(r.t)
 				time.Sleep(90 * time.Second)
 				kit.Check(r.t, q.Accept(ctx, first...))
@@ -92,15 +96,12 @@ func TestInstancesOnAClusterAreQuiet(t *testing.T) {
 // Ticks pass the bound of their key, and count towards it.
 func TestTicksAtAFullKey(t *testing.T) {
 	job := cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs", Key: []byte("key")}
-	for name, start := range map[string]func(*rig){
-		"Run":       func(r *rig) { r.start(job) },
-		"Scheduler": func(r *rig) { r.schedule(job) },
-	} {
+	for name, start := range starters {
 		t.Run(name, func(t *testing.T) {
 			withEachBackend(t, func(r *rig) {
 				ctx := r.t.Context()
 				r.queue(stream.QueueConfig{Group: "q", MaxOpenJobsPerKey: 1})
-				start(r)
+				start(r, job)
 				time.Sleep(210 * time.Second)
 				r.requireTicks("1 00:01, 1 00:02, 1 00:03")
 				p := kit.Must(r.client.NewProducer(ctx, stream.ProducerConfig{FailWhenFull: true}))(r.t)
@@ -108,5 +109,71 @@ func TestTicksAtAFullKey(t *testing.T) {
 				kit.Says(r.t, err, stream.ErrFull, "MaxOpenJobsPerKey")
 			})
 		})
+	}
+}
+
+// receiveTokens accepts n jobs, and returns their tokens.
+func (r *rig) receiveTokens(n int) (tokens []string) {
+	q := r.queue(stream.QueueConfig{Group: "q"})
+	defer q.Close(r.t.Context())
+	for range n {
+		ds := kit.Must(q.Receive(r.t.Context(), 1))(r.t)
+		kit.Check(r.t, q.Accept(r.t.Context(), ds...))
+		tokens = append(tokens, ds[0].Token())
+	}
+	return tokens
+}
+
+// No two ticks share a token, even if their jobs have one among their headers, and two installations give them the same place and time.
+func TestTicksHaveTokensOfTheirOwn(t *testing.T) {
+	copied := []stream.Header{{Key: "runnel.outbox", Value: []byte(strings.Repeat("A", 26))}}
+	first := cron.Job{Name: "first", Schedule: "* * * * *", Topic: "jobs", Key: []byte("key"), Headers: copied}
+	second := first
+	second.Name = "second"
+	backendtest.Each(t, func(t *testing.T, kind backendtest.Kind) {
+		var tokens []string
+		for range 2 {
+			for _, start := range starters {
+				synctest.Test(t, func(t *testing.T) {
+					r := &rig{t: t, client: clientOf(t, kind)}
+					streamtest.CreateTopic(t, r.client, "jobs", 1)
+					start(r, first, second)
+					tokens = append(tokens, r.receiveTokens(4)...)
+				})
+			}
+		}
+		kit.Eq(t, "distinct tokens", len(slices.Compact(slices.Sorted(slices.Values(tokens)))), 16)
+	})
+}
+
+// The machine is lost just after a tick, which its remote copy lacks.
+func TestTickKeepsItsTokenAfterALostMachine(t *testing.T) {
+	for name, start := range starters {
+		for _, isServer := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", server=", isServer), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					server := streamtest.Kafka(t, streamtest.WithRemote(stream.Remote{Interval: 20 * time.Second})) // a stop takes time
+					r := &rig{t: t, eng: server.Engine, client: server.Engine}
+					if isServer {
+						r.client = connectWorker(t, server)
+					}
+					streamtest.CreateTopic(t, r.eng, "jobs", 1)
+					stop := start(r, cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs"})
+					kit.Advance(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - 100*time.Millisecond)))
+					streamtest.CreateTopic(t, r.eng, "other", 1) // its upload delays the next one
+					before := r.receiveTokens(1)
+					stop()
+
+					r.eng = streamtest.LoseDisk(t, r.eng)
+					if !isServer {
+						r.client = r.eng
+					}
+					kit.Advance(time.Second)
+					r.requireTicks("")
+					start(r, cron.Job{Name: "minutely", Schedule: "* * * * *", Topic: "jobs"})
+					kit.Eq(t, "token", r.receiveTokens(1), before)
+				})
+			})
+		}
 	}
 }

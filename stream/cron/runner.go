@@ -49,6 +49,7 @@ type runner struct {
 	logger   *slog.Logger
 	drops    *dropLog
 
+	source    source // known once done is
 	probe     probe
 	turns     bound.Turns
 	producer  stream.Producer // of the current session
@@ -145,6 +146,9 @@ func (r *runner) resume(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if r.source, err = r.findSource(ctx); err != nil {
+			return err
+		}
 		r.done = start
 		r.warnOfKey(ctx)
 	} else if err := r.noteSkipsOfOthers(ctx); err != nil {
@@ -181,7 +185,6 @@ func (r *runner) warnOfKey(ctx context.Context) {
 	if r.job.Key == nil || r.job.Partition != 0 {
 		return
 	}
-	// The producer is asked, because a fake of a client need not have an Admin.
 	if _, err := r.producer.LastSequence(ctx, stream.TopicPartition{Topic: r.job.Topic, Partition: 1}); err == nil {
 		r.logger.Warn("cron: Run sends the job to partition 0 whatever its Key, so it is not in order with the key's " +
 			"other records; a Scheduler lets the key choose")
@@ -238,7 +241,7 @@ func (r *runner) handle(ctx context.Context, tick int64) error {
 }
 
 func (r *runner) enqueue(ctx context.Context, tick int64) error {
-	record := r.job.record("", tick)
+	record := r.job.record(r.source, tick)
 	record.Sequence = tick
 	if sabotage.On(sabotage.TickTwice) {
 		record.Sequence = r.clock.now()

@@ -48,14 +48,15 @@ func (c *SchedulerConfig) Validate() error {
 // It is safe for concurrent use, also from a job's handler. Any number of instances may open the same name. Each of them can change the
 // jobs, and ticks are enqueued as long as one of them is in Run. Any method can return ctx's error, and ErrClosed after Close.
 type Scheduler struct {
-	name   string
-	client stream.Client
-	clock  clock
-	logger *slog.Logger
-	drops  dropLog
-	probe  probe
-	turns  bound.Turns // at full topics
-	closed chan struct{}
+	name    string
+	topicID [16]byte // see source
+	client  stream.Client
+	clock   clock
+	logger  *slog.Logger
+	drops   dropLog
+	probe   probe
+	turns   bound.Turns // at full topics
+	closed  chan struct{}
 
 	// turn guards the fields below. It is held across waits.
 	turn      chans.Mutex

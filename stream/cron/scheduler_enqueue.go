@@ -132,7 +132,7 @@ func (e *entry) tickBytes() int {
 func (s *Scheduler) prepare(ctx context.Context, e *entry, now int64) (dueTick, error) {
 	job := e.job()
 	t := dueTick{entry: e, tick: e.schedule.latest(e.next, now)}
-	t.record = job.record(s.name, t.tick)
+	t.record = job.record(source{s.name, s.topicID}, t.tick)
 	var err error
 	t.skipReason, err = s.probe.reasonToSkip(ctx, job, s.name, e.last, t.tick, now)
 	return t, err

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/owntopic"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -118,4 +119,13 @@ func (r *runner) loadMark(ctx context.Context) (startMark, error) {
 	}
 	sequence, err = r.producer.LastSequence(ctx, starts)
 	return startMark(sequence), err
+}
+
+// findSource needs startsTopic to exist.
+func (r *runner) findSource(ctx context.Context) (source, error) {
+	infos, err := r.client.Admin().Topics(client.WithOptionalSettings(ctx), startsTopic)
+	if err != nil {
+		return source{}, err
+	}
+	return source{topicID: infos[0].ID}, nil
 }

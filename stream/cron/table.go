@@ -27,8 +27,8 @@ const (
 	stallTimeout = 5 * time.Second
 )
 
-// prepareTopic creates the scheduler's topic, or changes one that could lose jobs or their removals. The segments are small, because
-// compaction leaves out the newest one, and each start reads the whole topic.
+// prepareTopic creates the scheduler's topic, or changes one that could lose jobs or their removals, and notes its id. The segments
+// are small, because compaction leaves out the newest one, and each start reads the whole topic.
 func (s *Scheduler) prepareTopic(ctx context.Context) error {
 	topic := owntopic.Compacted(s.topic(), map[string]string{
 		"segment.bytes": strconv.Itoa(4 << 20), owntopic.TombstoneRetention: owntopic.Millis(tombstoneRetention),
@@ -41,6 +41,7 @@ func (s *Scheduler) prepareTopic(ctx context.Context) error {
 		return err
 	}
 	info := infos[0]
+	s.topicID = info.ID
 	keptMillis, _ := strconv.ParseInt(info.Config[owntopic.TombstoneRetention], 10, 64)
 	if info.Partitions == 1 && info.Config["cleanup.policy"] == "compact" && keptMillis >= tombstoneRetention.Milliseconds() {
 		return nil

@@ -170,7 +170,7 @@ func showSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out
 func (r *recurring) record(now time.Time) (stream.Record, error) {
 	record := stream.Record{Topic: r.Topic, Partition: -1, Key: r.key(), Value: r.Value, Headers: r.Headers}
 	if r.Scheduler == "" {
-		// Skip jobs that have continued: they show the value and the token of their present round.
+		// Skip jobs that have continued: they show the value of their present round.
 		i := slices.IndexFunc(r.jobs, func(job FoundJob) bool { return job.Record.Header(records.HeaderRound) == nil })
 		if i < 0 {
 			return record, refusal("cron.Run does not store the record of a job, and no queue has that of an earlier tick to copy")
@@ -181,6 +181,7 @@ func (r *recurring) record(now time.Time) (stream.Record, error) {
 			return h.Key == tickHeader || (h.Key == stream.HeaderJobID && r.isIDOfTick(string(h.Value)))
 		})
 	}
+	record.Headers = records.WithoutToken(record.Headers) // it is another job than the tick that it copies
 	record.Headers = append(record.Headers, stream.Header{Key: tickHeader, Value: strconv.AppendInt(nil, now.UnixMilli(), 10)})
 	return record, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 func (s *shop) daily(name, calls string, headers ...stream.Header) cron.Job {
@@ -60,6 +61,12 @@ func TestScheduleOfRunCopiesItsLastTick(t *testing.T) {
 		s.sees(question, "Run report now?", "a copy of the last one")
 		kit.Contains(s.t, s.confirm(question), "The job was enqueued.")
 		s.requireCalls("report", "report")
+
+		tokens := map[string]bool{}
+		for _, r := range streamtest.ReadAll(s.t, s.client, report.Topic) {
+			tokens[(&stream.Delivery{Record: r}).Token()] = true
+		}
+		kit.Eq(s.t, "tokens of the tick and its copy", len(tokens), 2)
 	})
 }
 
