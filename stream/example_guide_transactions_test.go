@@ -157,7 +157,7 @@ func storeThroughOutages(store func(context.Context, []stream.Record) error) fun
 		if err := store(ctx, records); err != nil { // your database
 			_, isNetwork := errors.AsType[net.Error](err) // includes the timeout of a request
 			if isNetwork || errors.Is(err, driver.ErrBadConn) || ctx.Err() != nil {
-				return fmt.Errorf("%w: %v", stream.ErrTimeout, err) // Process tries again
+				return stream.RetryAfter(time.Second, err)
 			}
 			return err
 		}

@@ -25,6 +25,10 @@ import (
 // group, a transaction timeout, and an error from fn for which IsRetriable is true. The pause before each retry doubles from
 // 100 ms to 1 s.
 //
+// If fn returns an error of RetryAfter or Snooze, the pause lasts at least for its delay, and all partitions of the member wait. That
+// holds whatever the error wraps, unless IsFatal is true for it. In a pause above MaxPollInterval the member leaves its group, so others
+// may get the records sooner. It joins again afterwards.
+//
 // If an output is full, a record waits up to 5 s for room. It then fails with ErrFull, which also aborts the transaction. Process then
 // waits in line for room, and calls fn with those records again. A bound never refuses what Process writes to the topics that it reads.
 //
@@ -40,9 +44,8 @@ import (
 // time for more. An error that fn returns after its timeout may be caused by the timeout. So Process treats it as fn's own error
 // only if the call had a single record, and the error does not say that a context has ended. After three timeouts on one record,
 // the next call's context lasts for at least 15 minutes, so that fn can report a fault that takes long to show. If fn returns a
-// permanent error within that time, Process returns it. So to wait out an outage, return its errors as retriable ones, as in
-// fmt.Errorf("%w: %v", ErrTimeout, err). Returning ctx.Err() is not enough: if a connect fails by itself after two minutes of such a long
-// call, its error would end Process.
+// permanent error within that time, Process returns it. So to wait out an outage, wrap its errors in RetryAfter. Returning ctx.Err()
+// is not enough: if a connect fails by itself after two minutes of such a long call, its error would end Process.
 //
 // Unless Reset is ResetEarliest, Process commits its starting position before it calls fn, so that a restart skips nothing. When it is idle,
 // it also commits past the markers and aborted records after its last input, so that their removal causes no reset.

@@ -258,11 +258,25 @@ func (p *Process) retryOrFail(ctx context.Context, err error, logger *slog.Logge
 		return err
 	}
 	logger.Warn("processing failed; will retry in a new transaction", "id", p.ID, "error", err)
-	return p.backOff(ctx)
+	delay, _ := delayOf(err)
+	return p.backOffAtLeast(ctx, delay)
+}
+
+// delayOf returns the delay that the function has asked for with stream.RetryAfter or Snooze. A fatal error ends the loop even so, and
+// stream.Reject takes precedence as in a queue.
+func delayOf(err error) (delay time.Duration, isAsked bool) {
+	delayed, ok := errors.AsType[*kafka.Delayed](err)
+	if !ok || kafka.IsFatal(err) || kafka.IsRejection(err) {
+		return 0, false
+	}
+	return delayed.Delay, true
 }
 
 // canRetry reports whether a new transaction may succeed after err.
 func (p *Process) canRetry(err error) bool {
+	if _, isAsked := delayOf(err); isAsked {
+		return true
+	}
 	permanent := isAny(err, kafka.ErrRecordTooLarge, kafka.ErrInvalidRecord, kafka.ErrInvalidTopic,
 		kafka.ErrUnknownTopic, kafka.ErrCorrupt, context.Canceled, context.DeadlineExceeded)
 	if permanent || kafka.IsFatal(err) || isAny(err, p.Permanent...) {
@@ -274,9 +288,11 @@ func (p *Process) canRetry(err error) bool {
 }
 
 // backOff waits before a retry, longer after each consecutive failure.
-func (p *Process) backOff(ctx context.Context) error {
+func (p *Process) backOff(ctx context.Context) error { return p.backOffAtLeast(ctx, 0) }
+
+func (p *Process) backOffAtLeast(ctx context.Context, delay time.Duration) error {
 	p.failures++
-	return p.Driver.Sleep(ctx, RetryBackoff.After(p.failures))
+	return p.Driver.Sleep(ctx, max(delay, RetryBackoff.After(p.failures)))
 }
 
 // IsCommitRejected reports whether offsets were refused because the group has moved on without the member: it is not in

@@ -126,8 +126,9 @@ func (p *Process) callFunction(records int) (c call, failure error) {
 	// An error that does not mention the context may still be caused by the context's end. It counts as the function's own error
 	// only when there is no smaller batch left to try.
 	isOwn := failure != nil && records == 1 && !isLong && !namesContext(failure)
+	_, asksForDelay := delayOf(failure)
 	switch {
-	case kafka.IsFatal(failure) || isOwn:
+	case kafka.IsFatal(failure) || isOwn || asksForDelay:
 		return c, failure
 	case failure != nil: // only as text: the end of the context may have caused it, and it must not count as permanent
 		return c, fmt.Errorf("%w (the function has returned: %v)", timeout, failure)

@@ -79,6 +79,14 @@ func TestProcessSteps(t *testing.T) {
 		"permanent on this backend": {
 			errs{"fn": {fmt.Errorf("%w: %w", kafka.ErrTxnAborted, errNoACL)}}, "begin fn abort aborted seek", errNoACL,
 		},
+		"a delay": {
+			errs{"fn": {&kafka.Delayed{Delay: time.Hour, Err: context.DeadlineExceeded}, &kafka.Delayed{IsSnooze: true}}},
+			"begin fn abort aborted seek 1h0m0s begin fn abort aborted seek 200ms begin fn commit committed", kafka.ErrClosed,
+		},
+		"a delay for a fatal error": {
+			errs{"fn": {&kafka.Delayed{Delay: time.Hour, Err: kafka.ErrFenced}}}, "begin fn abort aborted seek", kafka.ErrFenced,
+		},
+		"a rejected delay": {errs{"fn": {kafka.Reject(&kafka.Delayed{Err: errBoom})}}, "begin fn abort aborted seek", errBoom},
 		"begin fails": {
 			errs{"begin": {kafka.ErrTimeout}}, "begin seek 100ms begin fn commit committed", kafka.ErrClosed,
 		},

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -280,4 +281,44 @@ func TestFailuresNameTheirRecords(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The function's delay holds for an error that would be permanent, after a call that has timed out, and above MaxPollInterval.
+func TestProcessRetriesAfterADelay(t *testing.T) {
+	observed(t, stream.Options{}, func(t *testing.T, c stream.Client, _ *observer) {
+		create(t, c, "t", 1)
+		create(t, c, "out", 1)
+		fill(t, c, tp("t", 0), 0, 2)
+		delays := []time.Duration{10 * time.Second, 20 * time.Second, 6 * time.Minute}
+		var notBefore time.Time
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		config := stream.ProcessConfig{
+			Producer: stream.ProducerConfig{TransactionalID: "delays"},
+			Consumer: stream.ConsumerConfig{Group: "g", Topics: []string{"t"}, Reset: stream.ResetEarliest},
+		}
+		err := c.Process(ctx, config, func(ctx context.Context, tx stream.Txn, rs []stream.Record) error {
+			kit.Eq(t, "the call is early", time.Now().Before(notBefore), false)
+			for _, r := range rs {
+				tx.Produce(ctx, &stream.Record{Topic: "out", Value: r.Value}, nil)
+			}
+			switch len(delays) {
+			case 0:
+				if string(rs[0].Value) == "last" {
+					return stream.Snooze(math.MaxInt64) // only ctx ends it
+				}
+				return nil
+			case 2:
+				<-ctx.Done()
+			case 1:
+				time.AfterFunc(7*time.Minute, func() { streamtest.Produce(t, c, "t", "last") })
+			}
+			delay := delays[0]
+			delays = delays[1:]
+			notBefore = time.Now().Add(delay)
+			return fmt.Errorf("the vendor: %w", stream.RetryAfter(delay, context.Canceled))
+		})
+		kit.ErrorOf(t, "Process", err, context.DeadlineExceeded)
+		streamtest.RequireValues(t, streamtest.ReadAll(t, c, "out"), "0", "1")
+	})
 }
