@@ -48,7 +48,8 @@ type Config struct {
 	// handlers sets cause no jump.
 	Idle time.Duration
 	// MaxAttempts is how often a handler may fail before its record, window or timer becomes a dead letter; 0: no limit, so totals stay
-	// exact. The pause between attempts doubles from 100 ms to 30 s. A restart counts from 0 again.
+	// exact. The pause between attempts doubles from 100 ms to 30 s. After stream.RetryAfter it is at least that delay. A stream.Snooze
+	// uses no attempt. A restart counts from 0 again.
 	MaxAttempts int
 	// Address tells other instances where to reach this one while it is the owner; see NotOwnerError (application.server). It is any
 	// text of up to 1024 bytes.

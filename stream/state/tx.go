@@ -41,6 +41,10 @@ func (tx *Tx) Now() time.Time { return tx.call.Now() }
 // Produce adds a record to the call's output, such as a job from job.Kind.Record. It neither keeps nor changes r. The record's Acks and
 // Sequence are ignored.
 //
+// A job, which is a record with the header stream.HeaderKind, gets a token that derives from the handler's record, window or timer. So
+// it keeps its stream.Delivery.Token if that is handled again after a restore. The jobs of an Update, and of a timer that was set for a
+// time that had passed, get new tokens each time.
+//
 // The topic must exist. If it refuses the record, the call has failed, as if it had returned that error.
 func (tx *Tx) Produce(r stream.Record) { tx.call.Produce(r, false) }
 

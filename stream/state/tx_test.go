@@ -1,10 +1,13 @@
 package state_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -312,5 +315,171 @@ func TestTxAfterItsCall(t *testing.T) {
 
 		err := p.update(func(tx *state.Tx) { tx.Produce(stream.Record{Topic: stateTopic, Key: []byte("k")}) })
 		kit.Is(r, err, stream.ErrInvalidTopic)
+	})
+}
+
+var notice = job.Kind[string]{Name: "notice", Topic: "jobs"}
+
+// notifying produces two equal jobs for each record, with its headers, and one for each alarm and each minute. An event's N is the
+// second for which it sets the alarm.
+func (r *rig) notifying(p *state.Processor) {
+	minutes := state.Window[int64]{Name: "minutes", Size: time.Minute}
+	produce := func(tx *state.Tx, headers ...stream.Header) error {
+		record := kit.Must(notice.Record(nil, "text"))(r)
+		record.Headers = append(record.Headers, headers...)
+		tx.Produce(record)
+		return nil
+	}
+	events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+		alarm.Set(tx, e.Key, epoch.Add(time.Duration(e.Value.N)*time.Second), "")
+		minutes.Add(tx, e.Key, e.Time, func(n *int64) { *n++ })
+		return errors.Join(produce(tx, e.Headers...), produce(tx, e.Headers...))
+	})
+	alarm.Handle(p, func(_ ctxType, tx *state.Tx, _ state.Due[string]) error { return produce(tx) })
+	minutes.Handle(p, func(_ ctxType, tx *state.Tx, _ sum) error { return produce(tx) })
+}
+
+// wantTokens checks that there are n jobs with n tokens, and returns those.
+func (r *rig) wantTokens(n int) (tokens []string) {
+	r.Helper()
+	for _, record := range r.read(notice.Topic) {
+		tokens = append(tokens, (&stream.Delivery{Record: record}).Token())
+	}
+	kit.Eq(r, "jobs", len(tokens), n)
+	slices.Sort(tokens)
+	kit.Eq(r, "distinct tokens", len(slices.Compact(slices.Clone(tokens))), n)
+	return tokens
+}
+
+// The jobs of records, timers and windows keep their tokens when a lost machine handles those again. Another installation gives others.
+func TestJobsKeepTheirTokensAfterALostMachine(t *testing.T) {
+	var all []string
+	for _, isRemote := range []bool{false, false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			server := streamtest.Kafka(t, streamtest.WithRemote(stream.Remote{}))
+			r := &rig{T: t, eng: server.Engine, client: server.Engine, config: state.Config{Name: "p"}}
+			if isRemote {
+				r.broker = server
+			}
+			r.ensure(notice.Topic, stream.TopicConfig{})
+			r.client = r.connect()
+			r.start(r.notifying).stop()
+			kit.Advance(time.Until(epoch.Add(2 * time.Minute)))
+			r.sendAt("a", 30, epoch)
+			r.sendAt("b", 30, epoch)
+			r.sendAt("a", 1000, epoch.Add(2*time.Minute))
+			kit.Check(t, r.eng.WaitRemote(t.Context()))
+			p := r.start(r.notifying)
+			kit.Advance(900 * time.Millisecond)
+			before := r.wantTokens(3*2 + 2 + 2)
+			p.stop()
+
+			r.eng = streamtest.LoseDisk(t, r.eng)
+			r.wantTokens(0)
+			r.client = r.connect()
+			r.start(r.notifying)
+			kit.Advance(20 * time.Second)
+			kit.Eq(t, "tokens", r.wantTokens(len(before)), before)
+			all = append(all, before...)
+		})
+	}
+	kit.Eq(t, "tokens of all installations", len(slices.Compact(slices.Sorted(slices.Values(all)))), len(all))
+}
+
+// Jobs share no token that was copied, and none of a timer that fires for the same time again, even after a restart.
+func TestJobsShareNoToken(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.ensure(notice.Topic, stream.TopicConfig{})
+		copied := stream.Header{Key: "runnel.outbox", Value: []byte(strings.Repeat("A", 26))}
+		p := r.start(r.notifying)
+		restart := func() {
+			kit.Advance(time.Second)
+			p.stop()
+			p = r.start(r.notifying)
+		}
+		for i := range 3 { // before the clock has begun
+			p.mustUpdate(func(tx *state.Tx) {
+				alarm.Set(tx, "update", epoch, "")
+				record := kit.Must(notice.Record(nil, "text"))(r)
+				record.Headers = append(record.Headers, copied)
+				tx.Produce(record)
+			})
+			kit.Advance(time.Second)
+			if i == 1 {
+				restart()
+			}
+		}
+		r.wantTokens(3 * 2)
+
+		row := eventRecord("a", 2, time.Time{})
+		row.Headers = []stream.Header{copied}
+		streamtest.ProduceRecords(r, r.eng, events.Topic, row)
+		r.send("a", 2)
+		restart()
+		r.send("a", 2)
+		r.settle()
+		kit.Advance(time.Second)
+		r.wantTokens(3*2 + 3*3)
+	})
+}
+
+// A timer that sets itself for the same time again gives further jobs.
+func TestJobsOfATimerThatRepeatsItsTime(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.ensure(notice.Topic, stream.TopicConfig{})
+		p := r.start(func(p *state.Processor) {
+			alarm.Handle(p, func(_ ctxType, tx *state.Tx, due state.Due[string]) error {
+				if len(due.Value) < 2 {
+					alarm.Set(tx, due.Key, due.At, due.Value+"x")
+				}
+				tx.Produce(kit.Must(notice.Record(nil, "text"))(r))
+				return nil
+			})
+		})
+		p.mustUpdate(func(tx *state.Tx) { alarm.Set(tx, "a", epoch.Add(time.Minute), "") })
+		kit.Advance(2 * time.Minute)
+		r.wantTokens(3)
+	})
+}
+
+// A handler that copies the headers of a next record to its output passes no token on.
+func TestHandlerSeesNoDerivedToken(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(func(p *state.Processor) {
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				out.Produce(tx, "", fmt.Sprint(len(e.Headers)))
+				return nil
+			})
+		})
+		next := eventRecord("a", 1, time.Time{})
+		next.Headers = []stream.Header{{Key: "runnel.outbox", Value: []byte(strings.Repeat("A", 32))}, {Key: "own"}}
+		r.ensure(out.Topic, stream.TopicConfig{})
+		streamtest.ProduceRecords(r, r.eng, events.Topic, next)
+		r.settle()
+		r.wantOut("1")
+	})
+}
+
+// A handler's delay holds. RetryAfter uses an attempt, and Snooze does not.
+func TestHandlerAsksForADelay(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.MaxAttempts = 2
+		var calls atomic.Int32
+		p := r.start(func(p *state.Processor) {
+			events.Handle(p, func(ctx ctxType, tx *state.Tx, e record) error {
+				switch calls.Add(1) {
+				case 1, 2:
+					return stream.Snooze(time.Minute)
+				case 3:
+					return stream.RetryAfter(time.Minute, errBroken)
+				}
+				return addToSum(ctx, tx, e)
+			})
+		})
+		r.send("a", 1)
+		kit.Advance(179 * time.Second)
+		kit.Eq(r, "calls", calls.Load(), 3)
+		kit.Advance(10 * time.Second)
+		p.wantSums("a:1")
 	})
 }

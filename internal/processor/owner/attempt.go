@@ -67,6 +67,9 @@ func (l *loop) callHandler(ctx context.Context, s subject, now, closed int64, om
 	if err := c.Reading.Outcome(usercode.SafeError(s.handle(ctx, c))); err != nil {
 		return err
 	}
+	if c.hasJobs {
+		l.deriveTokens(c, s)
+	}
 	if c.LateFor != "" && !sabotage.On(sabotage.LateNotCopied) {
 		l.copyLate(c, s, omitsContent)
 	}

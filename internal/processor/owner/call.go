@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/instance"
 	"github.com/runnelmq/runnel/internal/processor/tables"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -25,6 +26,7 @@ type effects struct {
 	topics        []string // see batch
 	isKept        bool
 	hasCopy       bool
+	hasJobs       bool
 	isErasing     bool  // it is one of the calls of an Erase
 	erasedAt      int64 // see form.Checkpoint; 0 unless it is the last of them
 }
@@ -95,6 +97,10 @@ func (c *Call) Produce(r stream.Record, createsTopic bool) {
 	}
 	r.Acks = stream.AcksDefault
 	r.Sequence = 0
+	if isJob(&r) {
+		r.Headers = records.WithoutToken(r.Headers)
+		c.hasJobs = true
+	}
 	cloneContent(&r)
 	c.addOutput(r, createsTopic)
 	c.Charge(outputSize(&r))

@@ -13,6 +13,7 @@ import (
 type dueEntry struct {
 	*tables.DueEntry
 	handler DueHandler
+	at      int64 // when it is due, with its Grace
 	goal    int64 // the time to which the clock is moving
 }
 

@@ -31,6 +31,7 @@ type loop struct {
 	// the commit of such a batch. It is nil if there is none.
 	feedback  *batch
 	lastFired tables.DueKey
+	fired     firedSet
 	// trial is the batch in which a subject runs again after one of its records was refused.
 	trial     *batch
 	unhandled []string
@@ -256,7 +257,7 @@ func (l *loop) fire(ctx context.Context, dueKey tables.DueKey, now int64) error 
 	if head := t.inputs.earliest(); head != nil {
 		goal = head.merged.At
 	}
-	_, err = l.attempt(ctx, &dueEntry{entry, handler, goal}, now, closed)
+	_, err = l.attempt(ctx, &dueEntry{entry, handler, dueKey.At, goal}, now, closed)
 	return err
 }
 

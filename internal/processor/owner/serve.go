@@ -88,7 +88,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		host: o.host, program: o.program, reader: client.ProcessorReader{Name: o.host.Config.Name, Term: rand.Uint64() | 1}, // 0 is no term
 		turn: make(chans.Mutex, 1), mu: make(chans.Mutex, 1), open: o.host.newBatch(o.batchLimit), checkpoint: last,
 		waker: new(poll.Interrupter), hasWork: make(chan struct{}, 1), commitRequested: make(chan struct{}, 1),
-		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host},
+		callers: callers{waiter: gather.NewWaiter()}, watch: watchdog{host: o.host}, topicID: o.store.Mark().TopicID,
 	}
 	t.tracer, _ = o.producer.(tracer)
 	if t.clock, err = o.loadClock(); err != nil {

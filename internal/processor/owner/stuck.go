@@ -79,6 +79,11 @@ func (f *failures) noteFailure(s subject, cause error) {
 		f.postpone(s, cause, p.Pause)
 		return
 	}
+	delay, _ := stream.DelayOf(cause)
+	if stream.IsSnooze(cause) {
+		f.postpone(s, cause, max(delay, fault.ShortestPause))
+		return
+	}
 	st := f.getStuckOn(s)
 	wasGivenUp := st.isGivenUp // so it is the dead letter that has failed
 	st.attempts++
@@ -89,7 +94,7 @@ func (f *failures) noteFailure(s subject, cause error) {
 		return
 	}
 
-	pause := handlerBackoff.After(st.attempts)
+	pause := max(delay, handlerBackoff.After(st.attempts))
 	st.retryAt = time.Now().Add(pause)
 	f.host.Logger.Error("processor is stuck, and will try again", "on", st.name, "attempt", st.attempts, "in", pause, "error", cause)
 	f.publishStuck()

@@ -15,6 +15,9 @@ type subject interface {
 	// remove takes it out of the state, whether it is then handled or set aside.
 	remove(c *Call)
 	handle(ctx context.Context, c *Call) error
+	// origin names it among all subjects that the processor ever handles, in all installations, or returns "" if it cannot. The name
+	// is the same after a restore. Call it once, when the handler has succeeded.
+	origin(l *loop) string
 	// content and place make up its copy in the topic of dead letters or of late records.
 	content() stream.Record
 	place() []stream.Header

@@ -20,6 +20,7 @@ var errTermEnded = errors.New("the term has ended")
 type term struct {
 	host    *host
 	program *Program
+	topicID string // of the state topic
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	reader  client.ProcessorReader // of the inputs
