@@ -65,7 +65,7 @@ const (
 	MaxJobChildren = 100_000
 )
 
-var errNoEngine = fmt.Errorf("%w: results, notes and children need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported)
+var errNoEngine = fmt.Errorf("%w: a share group has no results, notes and children; %s", kafka.ErrUnsupported, kafka.NeedsKeeper)
 
 func (d *Delivery) attempt() attempt {
 	if d == nil {

@@ -284,10 +284,12 @@ type jobsInside struct {
 	Backend jobsBackend // nil for a share group
 }
 
-// newJobs returns the Jobs of a queue. It has a backend only if a belongs to an engine, or to a cluster with FullQueues.
+// newJobs returns the Jobs of a queue. It has a backend only if a belongs to an engine, or to a cluster's client that uses keepers.
 func newJobs(a Admin, queue string) *Jobs {
 	j := &Jobs{queue: queue}
-	hidden.Of(j).Backend, _ = a.(jobsBackend)
+	if cluster, ok := a.(interface{ HasOpenedShareGroup(name string) bool }); !ok || !cluster.HasOpenedShareGroup(queue) {
+		hidden.Of(j).Backend, _ = a.(jobsBackend)
+	}
 	return j
 }
 
@@ -295,8 +297,8 @@ func newJobs(a Admin, queue string) *Jobs {
 func (e *Engine) Jobs(queue string) *Jobs { return newJobs(admin{e}, queue) }
 
 // JobsOf is like Engine.Jobs, but takes any client. If c has a method Jobs like the engine's, as a wrapper of a client may,
-// JobsOf calls it. Otherwise it reaches the queue through c.Admin. For a cluster without cluster.Options.FullQueues, all calls of
-// the result return ErrUnsupported.
+// JobsOf calls it. Otherwise it reaches the queue through c.Admin. On a cluster, open the queue first, or set
+// cluster.Options.FullQueues. Otherwise, and for a share group, the calls of the result return ErrUnsupported.
 func JobsOf(c Client, queue string) *Jobs {
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)
@@ -309,7 +311,7 @@ func (j *Jobs) backend() jobsBackend { return hidden.Of(j).Backend }
 // check returns an error unless there is a backend.
 func (j *Jobs) check() error {
 	if j.backend() == nil {
-		return fmt.Errorf("%w: the jobs of queue %q need an engine, or cluster.Options.FullQueues", kafka.ErrUnsupported, j.queue)
+		return fmt.Errorf("%w: the client cannot reach the jobs of queue %q; %s", kafka.ErrUnsupported, j.queue, kafka.NeedsKeeper)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (a *app) moveCommand() *cobra.Command {
 2. Stop the program, and run it with --switch. That copies the rest, offsets and sequences.
 3. When that has succeeded, start the program on the cluster.
 
-With --full-queues, each job arrives in its state, for a program that sets cluster.Options.FullQueues.
+With --full-queues, each job arrives in its state, for job.Open or cluster.Options.FullQueues.
 Otherwise queues become share groups. Each run then first says what they would lose, and the switch is
 refused while jobs would run early or twice.
 A run that fails or is killed can be repeated, and writes no record twice. DIR keeps its data.`,

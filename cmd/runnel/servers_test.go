@@ -55,6 +55,7 @@ func (f *fixture) connect(id string, hasFullQueues bool) stream.Client {
 	o := f.servers
 	o.ClientID = id
 	o.FullQueues = hasFullQueues
+	o.ShareGroups = !hasFullQueues
 	c := kit.Must(cluster.Connect(f.t.Context(), []string{f.broker}, &o))(f.t)
 	f.t.Cleanup(func() { kit.Check(f.t, c.Close()) })
 	return c

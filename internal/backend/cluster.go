@@ -17,8 +17,9 @@ type Cluster[QueueInfo any] interface {
 	AllQueueNames(ctx context.Context) ([]string, error)
 	// IsShareGroup reports whether the name is that of a queue whose jobs the client cannot see.
 	IsShareGroup(ctx context.Context, name string) (bool, error)
-	// PreferFullQueues gives the client a Backend if its server is a Runnel. Call Admin again afterwards. On Kafka it does nothing.
-	PreferFullQueues(ctx context.Context) error
+	// PreferKeeper gives the client a Backend, unless package job would open the queue as a share group. Call Admin again afterwards.
+	// The name is "" for a caller that serves any queue.
+	PreferKeeper(ctx context.Context, queue string) error
 	// AbortAbandonedTxns aborts a partition's open transactions whose producers no coordinator knows, as after their ids have expired.
 	// If the client may not do that, the error names a command for the operator.
 	AbortAbandonedTxns(ctx context.Context, tp kafka.TopicPartition) error

@@ -6,14 +6,13 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 )
 
-// The packages job and cron get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may
-// rebuild a configuration, but it passes the context on. So the two values in this file, an Opening and a probe, travel in the
-// context to the client's own method.
+// The packages job, cron and outbox get a stream.Client that the program may have wrapped. A wrapper hides optional methods and may
+// rebuild a configuration, but it passes the context on. So the values in this file travel in the context to the client's own method.
 
 // Opening is what package job asks of NewQueue beyond the configuration. Share groups ignore it.
 type Opening struct {
-	// PrefersFullQueue asks a cluster's client for a queue with a keeper if it has a Backend, whatever its options say.
-	PrefersFullQueue bool
+	// PrefersKeeper asks for a queue with a keeper on Kafka too, unless the client wants share groups, or one has the name already.
+	PrefersKeeper bool
 	// DefersSettings leaves the settings of an existing queue as they are, until the new value first asks for a job.
 	DefersSettings bool
 	// Opened, unless nil, is called before NewQueue succeeds. From then on, declare says which kinds the new value runs; see package
@@ -48,3 +47,12 @@ func AnswerProbe(ctx context.Context, backend Finder) {
 		found(backend)
 	}
 }
+
+type relayKey struct{}
+
+// WithRelay returns a context for NewProducer. The producer sends jobs that other processes have made for their queues. So a client
+// with a Backend accepts their ids and due times, although it has not opened those queues.
+func WithRelay(ctx context.Context) context.Context { return context.WithValue(ctx, relayKey{}, true) }
+
+// IsRelay reports whether ctx comes from WithRelay.
+func IsRelay(ctx context.Context) bool { return ctx.Value(relayKey{}) != nil }

@@ -119,15 +119,15 @@ func ClusterOf(c stream.Client) Cluster {
 	return cluster
 }
 
-// PreferFullQueues gives a client of a Runnel server its Backend, and does nothing for any other client.
-func PreferFullQueues(ctx context.Context, c stream.Client) error {
+// PreferKeeper is Cluster.PreferKeeper, and does nothing for any other client.
+func PreferKeeper(ctx context.Context, c stream.Client, queue string) error {
 	if cluster := ClusterOf(c); cluster != nil {
-		return cluster.PreferFullQueues(ctx)
+		return cluster.PreferKeeper(ctx, queue)
 	}
 	return nil
 }
 
-// BackendOf returns the backend of a client, even of one that is wrapped. It is nil for a cluster without FullQueues.
+// BackendOf returns the backend of a client, even of one that is wrapped. It is nil for a cluster's client that uses no keeper.
 func BackendOf(c stream.Client) Backend { return hidden.Of(stream.JobsOf(c, "")).Backend }
 
 // HostOf returns the Host of an engine.

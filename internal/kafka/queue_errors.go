@@ -41,3 +41,27 @@ func NotAQueue(name string) error {
 func NotAGroup(name string) error {
 	return QueueErrorf(ErrInconsistentProtocol, "%q is a queue, not a consumer group", name)
 }
+
+// NeedsKeeper ends an error about what share groups lack.
+const NeedsKeeper = "that needs a queue with a keeper: see cluster.Options.FullQueues, and do not set ShareGroups"
+
+// IsJobOption reports whether a share group would ignore what h asks for, so that its job would run early, late or twice.
+func IsJobOption(h Header) bool {
+	switch h.Key {
+	case HeaderDue, HeaderDeadline, HeaderJobID, HeaderReplace, HeaderChild:
+		return true
+	}
+	return false
+}
+
+// JobOptionUnsupported refuses a record that has such a header.
+func JobOptionUnsupported(h Header) error {
+	name := h.Key
+	switch name {
+	case HeaderDue:
+		name += " (NotBefore)"
+	case HeaderJobID:
+		name += " (JobID)"
+	}
+	return fmt.Errorf("%w: the record has the header %s, which a share group would ignore; %s", ErrUnsupported, name, NeedsKeeper)
+}

@@ -34,7 +34,7 @@ type agedCluster struct {
 
 func connectAged(t *testing.T, seeds []string, dial dialFunc) *agedCluster {
 	c := &agedCluster{t: t, seeds: seeds, dial: dial}
-	c.Client = connect(t, seeds, cluster.Options{Dial: dial, Logger: c.log.Logger()})
+	c.Client = connect(t, seeds, cluster.Options{Dial: dial, Logger: c.log.Logger(), ShareGroups: true})
 	return c
 }
 

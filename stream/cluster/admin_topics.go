@@ -64,7 +64,7 @@ func (a admin) checkBound(ctx context.Context, c stream.TopicConfig) error {
 		return nil
 	}
 	isRunnel, err := a.conn.isRunnel(ctx)
-	if err != nil || (isRunnel && a.client.elected == nil) {
+	if err != nil || (isRunnel && a.client.elected() == nil) {
 		return err
 	}
 	return fmt.Errorf("%w: Kafka cannot bound the backlog of a topic (MaxBacklogBytes, %s); only a queue can have bounds there",
@@ -107,7 +107,7 @@ func (a admin) namedSettings(c stream.TopicConfig, before map[string]string) map
 
 // translateDeleteFinished replaces the setting DeleteFinished, which Kafka does not know, with a retention.ms of
 // elected.FinishedRetention. It does not override a retention that the topic had before, or that the program leaves to the cluster.
-// Without FullQueues, checkConfig has made sure that DeleteFinished is off. For a Runnel with FullQueues, it changes nothing.
+// Without a keeper, checkConfig has made sure that DeleteFinished is off. If the keeper is a Runnel, it changes nothing.
 func (a admin) translateDeleteFinished(settings, before map[string]string) {
 	if a.client.keeperLink.Load() != nil {
 		return
@@ -409,12 +409,12 @@ func (a admin) AlterTopic(ctx context.Context, topic string, set map[string]stri
 	if _, err := a.conn.lookup(ctx, partition(topic, 0)); err != nil {
 		return err
 	}
-	if a.client.elected != nil && slices.Contains(unset, broker.DeleteFinished) && set[broker.DeleteFinished] == "" {
+	if a.client.elected() != nil && slices.Contains(unset, broker.DeleteFinished) && set[broker.DeleteFinished] == "" {
 		unset = slices.DeleteFunc(slices.Clone(unset), func(name string) bool { return name == broker.DeleteFinished })
 		set = maps.Collect(maps.All(set))
 		set[broker.DeleteFinished] = "false"
 	}
-	if a.client.elected != nil && set[broker.DeleteFinished] != "" && a.checkConfig(stream.TopicConfig{Config: set}) == nil {
+	if a.client.elected() != nil && set[broker.DeleteFinished] != "" && a.checkConfig(stream.TopicConfig{Config: set}) == nil {
 		before, _, err := a.conn.settings(ctx, topicResource(topic))
 		if err != nil {
 			return err

@@ -126,11 +126,12 @@ type clusterClient struct {
 
 	isElected bool // it is the client of an electedCluster
 
-	keeper atomic.Pointer[keeper.Client] // nil without Options.FullQueues, until PreferFullQueues finds a Runnel
+	keeper atomic.Pointer[keeper.Client] // nil without Options.FullQueues, until chooseKeeper sets it up
 	// keeperLink is the transport of keeper if the server is a Runnel. It is atomic because conn may already be dialing when
 	// Connect sets it: franz-go refreshes its metadata in the background.
 	keeperLink atomic.Pointer[keeperLink]
-	elected    *elected.Queues // keeper's transport otherwise
+	// electedQueues is the transport of keeper otherwise. It is written once, before keeper, so read it through the method elected.
+	electedQueues *elected.Queues
 
 	outboxes   client.Reports[stream.OutboxMetrics]
 	processors client.Processors
@@ -144,6 +145,7 @@ type clusterClient struct {
 	ageAdvised   sync.Map     // name → true if the topic needs no warning of its segment.ms any more
 	queueTopics  sync.Map     // name → true if the client has opened a queue with the topic
 	shareQueues  sync.Map     // name → true if the client has opened the queue as a share group
+	readTopics   sync.Map     // queueTopic → true if the client has opened that queue with that topic
 	topicChanges atomic.Int64 // counts this client's changes of topics, so that its consumers notice them at once
 	mu           struct {
 		sync.Mutex
@@ -216,8 +218,8 @@ func (c *clusterClient) Close() error {
 	if link := c.keeperLink.Load(); link != nil {
 		defer link.close()
 	}
-	if c.elected != nil {
-		defer c.elected.Close()
+	if queues := c.elected(); queues != nil {
+		defer queues.Close()
 	}
 	// Handlers may need their producers, and output is flushed before its input is committed.
 	queuesErr := errors.Join(closeAll(c, open, (*queue).Close), closeAll(c, open, (*fullQueue).Close))
@@ -251,13 +253,14 @@ func closeAll[T child](c *clusterClient, open []child, closeOne func(T, context.
 }
 
 func (c *clusterClient) Admin() stream.Admin {
-	if c.elected != nil {
-		return electedAdmin{fullAdmin{c.admin(), c.keeper.Load()}, c.elected}
+	k := c.keeper.Load()
+	if k == nil {
+		return c.admin()
 	}
-	if k := c.keeper.Load(); k != nil {
-		return fullAdmin{c.admin(), k}
+	if queues := c.elected(); queues != nil {
+		return electedAdmin{fullAdmin{c.admin(), k}, queues}
 	}
-	return c.admin()
+	return fullAdmin{c.admin(), k}
 }
 
 func (c *clusterClient) admin() admin { return admin{client: c, conn: c.conn} }

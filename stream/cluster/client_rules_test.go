@@ -37,7 +37,7 @@ func onBothClients(t *testing.T, s func(t *testing.T, c stream.Client, log *kit.
 	t.Run("cluster", func(t *testing.T) {
 		onFake(t, func(t *testing.T, k *kfake.Cluster, dial dialFunc) {
 			run(t, func(logger *slog.Logger) stream.Client {
-				return connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, Logger: logger})
+				return connect(t, k.ListenAddrs(), cluster.Options{Dial: dial, Logger: logger, ShareGroups: true})
 			})
 		}, kfake.BrokerConfigs(map[string]string{"group.share.delivery.count.limit": "10"})) // it ignores the group's
 	})

@@ -98,7 +98,7 @@ var tasks = []task{
 			"Create topic _runnel.$.", "Read group $", "Read topic $", "Write topic $.dead",
 			"Write topic $.out", "Write transactional_id _runnel.$.records", "Delete group $",
 		}},
-	{name: "job.Open", fullQueues: true,
+	{name: "job.Open",
 		rights: []string{
 			"Read topic _runnel.$.", "Write topic _runnel.$.", "Delete topic _runnel.$.", "DescribeConfigs topic _runnel.$.",
 			"Create topic _runnel.$.", "Read group $", "Read topic $",
@@ -290,6 +290,7 @@ func (b *secureBroker) run(t *testing.T, task task, rights []string) error {
 	b.runs++
 	r := rightsRun{T: t, ctx: ctx, name: fmt.Sprint("r", b.runs)}
 	o := cluster.Options{TLS: b.tls, Dial: b.dial, SASL: cluster.Plain("admin", "right"), FullQueues: task.fullQueues}
+	o.ShareGroups = task.queue
 	o.CacheDir = t.TempDir()
 	if task.name == "DeadLetter" {
 		o.TopicDefaults = map[string]string{"errors.deadletterqueue.group.enable": "true"}
@@ -320,6 +321,7 @@ func (b *secureBroker) run(t *testing.T, task task, rights []string) error {
 
 // testRights shows that each task works with exactly the manual's rights, and is denied without any one of them.
 func (b *secureBroker) testRights(t *testing.T) {
+	t.Run("named", func(t *testing.T) { b.testRightsAreNamed(t) })
 	for _, task := range tasks {
 		t.Run(task.name, func(t *testing.T) {
 			if task.queue {

@@ -102,7 +102,7 @@ func startSecureBroker(t *testing.T) *secureBroker {
 }
 
 func (b *secureBroker) connect(t *testing.T, s cluster.SASL) stream.Client {
-	return connect(t, b.seeds, cluster.Options{TLS: b.tls, SASL: s})
+	return connect(t, b.seeds, cluster.Options{TLS: b.tls, SASL: s, ShareGroups: true})
 }
 
 // allow gives rights to app, and waits until the broker has them.

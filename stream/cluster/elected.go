@@ -19,8 +19,8 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// On Kafka, the instances with Options.FullQueues elect one of themselves to run each queue. This file and elected_member.go send
-// the requests of package elected.
+// On Kafka, the instances that have a queue with a keeper open elect one of themselves to run it. This file and elected_member.go
+// send the requests of package elected.
 
 func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 	o := &c.options
@@ -34,6 +34,7 @@ func (c *clusterClient) newElected(tuning elected.Tuning) *elected.Queues {
 func (c *clusterClient) newKeeperClient() *clusterClient {
 	inner := newClient(c.seeds, c.options)
 	inner.isElected = true
+	inner.options.FullQueues = true // it writes the next jobs, with their ids and due times
 	inner.conn = c.conn
 	inner.connOptions = c.connOptions
 	return inner

@@ -84,7 +84,8 @@ func (a electedAdmin) DeleteGroup(ctx context.Context, group string) error {
 }
 
 func errFullQueue(name string) error {
-	return fmt.Errorf("%w: %q is a queue that needs Options.FullQueues, and the rights on its topics", kafka.ErrInconsistentProtocol, name)
+	return fmt.Errorf("%w: %q is a queue with a keeper, which needs Options.FullQueues or job.Open without Options.ShareGroups, "+
+		"and the rights on its topics", kafka.ErrInconsistentProtocol, name)
 }
 
 func (a electedAdmin) SetOffsets(ctx context.Context, group string, o stream.Offsets) error {

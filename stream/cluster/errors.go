@@ -28,9 +28,6 @@ var (
 	errNoGroup    = fmt.Errorf("%w: the group's name is empty", kafka.ErrInvalidGroup)
 )
 
-// withoutFullQueues ends an error about what share groups lack.
-const withoutFullQueues = " without Options.FullQueues"
-
 // kinds maps Kafka's errors to those of package stream. A stale producer epoch is missing: see transaction.explain.
 var kinds = map[*kerr.Error]error{
 	kerr.UnknownTopicOrPartition:            kafka.ErrUnknownTopic,

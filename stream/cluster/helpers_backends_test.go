@@ -111,7 +111,8 @@ func everywhere(t *testing.T, s scenario) {
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 func (s scenario) run(t *testing.T, seeds []string, dial dialFunc) {
-	another := func() stream.Client { return connect(t, seeds, cluster.Options{Dial: dial}) }
+	// Queues with a keeper have their scenarios in package backendtest.
+	another := func() stream.Client { return connect(t, seeds, cluster.Options{Dial: dial, ShareGroups: true}) }
 	s(t, another(), another)
 }
 

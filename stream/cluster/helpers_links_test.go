@@ -32,7 +32,7 @@ func onLink(t *testing.T, config slowlink.Config, fn func(ctx context.Context, t
 		b := &farBroker{KafkaBroker: streamtest.Kafka(t)}
 		b.link = slowlink.New(b.Dial, config)
 		t.Cleanup(b.link.Close)
-		b.client = connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial})
+		b.client = connect(t, []string{b.Addr}, cluster.Options{Dial: b.link.Dial, ShareGroups: true})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		start := time.Now()

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
@@ -19,8 +21,9 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// With Options.FullQueues, internal/workers/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel,
-// and otherwise one of the instances.
+// internal/workers/keeper makes this client a worker of each queue's keeper: the server if that is a Runnel, and otherwise one of the
+// instances. With Options.FullQueues, Connect sets that up. Otherwise the first call that needs it does, so that a program without
+// queues needs no further connection, and works with a server of any version.
 
 // connectFullQueues finds out whether the server is a Runnel or Kafka, and sets up c.keeper to match.
 func (c *clusterClient) connectFullQueues(ctx context.Context) error {
@@ -38,9 +41,27 @@ func (c *clusterClient) connectFullQueues(ctx context.Context) error {
 			return err
 		}
 	}
-	c.elected = c.newElected(*cmp.Or(tuning, &elected.Tuning{}))
-	c.keeper.Store(keeper.NewClient(c.elected, c.options.Logger, c.options.RequestTimeout))
+	c.useElectedKeepers()
 	return nil
+}
+
+// useElectedKeepers sets up c.keeper for Kafka, unless the client has one already, or is closed.
+func (c *clusterClient) useElectedKeepers() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.closed != nil || c.keeper.Load() != nil {
+		return
+	}
+	c.electedQueues = c.newElected(*cmp.Or(*hidden.Of(&c.options), &elected.Tuning{}))
+	c.keeper.Store(keeper.NewClient(c.electedQueues, c.options.Logger, c.options.RequestTimeout))
+}
+
+// elected returns the transport of c.keeper on Kafka. It is nil on a Runnel, and while the client has no keeper.
+func (c *clusterClient) elected() *elected.Queues {
+	if c.keeper.Load() == nil {
+		return nil
+	}
+	return c.electedQueues
 }
 
 func (c *clusterClient) connectToRunnel(ctx context.Context) error {
@@ -78,26 +99,64 @@ func (c *clusterClient) adoptLink(link *keeperLink) bool {
 	return true
 }
 
-// PreferFullQueues implements backend.Cluster. Connect does not do this, so that a program without jobs needs no further connection, and
-// works with a server of any version.
-func (a admin) PreferFullQueues(ctx context.Context) error {
-	c := a.client
-	takesForKafka := *hidden.Of(&c.options) != nil
-	if c.hasFullQueues() || takesForKafka {
-		return nil
-	}
-	if isRunnel, err := c.conn.isRunnel(ctx); !isRunnel {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.options.RequestTimeout)
-	defer cancel()
-	if err := c.connectToRunnel(ctx); !errors.Is(err, errNoQueueCalls) {
-		return err
-	}
-	return nil
+// PreferKeeper implements backend.Cluster.
+func (a admin) PreferKeeper(ctx context.Context, queue string) error {
+	_, err := a.client.chooseKeeper(ctx, queue, true)
+	return err
 }
 
-// hasFullQueues reports whether the client may use what only queues with a keeper have, such as ids and DeleteFinished.
+// chooseKeeper reports whether a queue gets a keeper, and if so sets up c.keeper. mayElect says that the queue gets one on Kafka too,
+// without Options.FullQueues.
+func (c *clusterClient) chooseKeeper(ctx context.Context, queue string, mayElect bool) (hasKeeper bool, err error) {
+	if c.options.ShareGroups {
+		return false, nil
+	}
+	if c.options.FullQueues || c.keeperLink.Load() != nil {
+		return true, nil
+	}
+	switch isRunnel, err := c.isRunnel(ctx); {
+	case err != nil:
+		return false, err
+	case isRunnel:
+		ctx, cancel := context.WithTimeout(ctx, c.options.RequestTimeout)
+		defer cancel()
+		if err := c.connectToRunnel(ctx); !errors.Is(err, errNoQueueCalls) {
+			return c.keeper.Load() != nil, err
+		}
+		return false, nil // see refuseOlderRunnel
+	case !mayElect:
+		return false, nil
+	}
+
+	// A keeper would not know which jobs a share group has finished, and would run them all again.
+	if _, err := describeBy(ctx, queue, c.conn.describeShareGroup); !errors.Is(err, kafka.ErrUnknownGroup) {
+		return false, c.nameKeeperRights(queue, err)
+	}
+	c.useElectedKeepers()
+	return c.keeper.Load() != nil, nil
+}
+
+// isRunnel reports whether the server is a Runnel that the client does not take for Kafka.
+func (c *clusterClient) isRunnel(ctx context.Context) (bool, error) {
+	if *hidden.Of(&c.options) != nil || c.elected() != nil {
+		return false, nil
+	}
+	return c.conn.isRunnel(ctx)
+}
+
+// nameKeeperRights adds all the rights of a queue on Kafka to a denial, since a broker names none, and denies one request at a time.
+func (c *clusterClient) nameKeeperRights(queue string, err error) error {
+	if !errors.Is(err, ErrAccessDenied) || isAny(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism) {
+		return err
+	}
+	err = fmt.Errorf("%w; a queue with a keeper needs %s", err, elected.Rights(queue))
+	if c.options.FullQueues {
+		return err
+	}
+	return fmt.Errorf("%w; grant these rights, or set cluster.Options.ShareGroups for a share group, which needs fewer", err)
+}
+
+// hasFullQueues reports whether the client may use what only queues with a keeper have, such as DeleteFinished.
 func (c *clusterClient) hasFullQueues() bool { return c.options.FullQueues || c.keeper.Load() != nil }
 
 // refuseOlderRunnel returns an error if the server is a Runnel that is too old to be a keeper. The client must not treat that
@@ -125,8 +184,9 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 	q := &fullQueue{client: c, name: config.Group, closing: make(chans.Mutex, 1)}
 	opening := backend.OpeningOf(ctx)
 	err := config.Validate()
-	if err == nil && c.elected != nil {
-		q.leave, err = c.elected.Open(ctx, config)
+	if queues := c.elected(); err == nil && queues != nil {
+		q.leave, err = queues.Open(ctx, config)
+		err = c.nameKeeperRights(config.Group, err)
 	}
 	if err == nil {
 		q.Worker, err = c.keeper.Load().NewWorker(ctx, config, opening)
@@ -154,8 +214,8 @@ func (q *fullQueue) Receive(ctx context.Context, max int) ([]*stream.Delivery, e
 
 // noteWorker tells the election that this instance runs jobs. To have the queue open is not enough, as a mere enqueuer has it too.
 func (q *fullQueue) noteWorker() {
-	if q.client.elected != nil && !q.isWorker.Swap(true) {
-		q.client.elected.NoteWorker(q.name)
+	if q.client.elected() != nil && !q.isWorker.Swap(true) {
+		q.client.elected().NoteWorker(q.name)
 	}
 }
 

@@ -53,8 +53,8 @@ func (c *clusterClient) Metrics() stream.Metrics {
 		i := slices.Index(names, name)
 		known.Queues[name] = c.knownOfQueue(name, i >= 0 && errs[i] == nil)
 	}
-	if c.elected != nil {
-		for _, name := range c.elected.AddMetrics(&m) {
+	if c.elected() != nil {
+		for _, name := range c.elected().AddMetrics(&m) {
 			delete(known.Queues, name)
 		}
 	}
@@ -81,7 +81,7 @@ func (c *clusterClient) knownOfQueue(name string, isMeasured bool) []string {
 	return knownOfAttempts
 }
 
-// isShareQueue reports whether the client has opened a queue as a share group. On a Runnel, it may have queues with a keeper too.
+// isShareQueue reports whether the client has opened a queue as a share group. On Kafka, it may have queues with a keeper too.
 func (c *clusterClient) isShareQueue(name string) bool {
 	_, isShare := c.shareQueues.Load(name)
 	return isShare

@@ -189,7 +189,7 @@ func (m *moveTarget) SetSequences(ctx context.Context, byName map[string]map[str
 
 // CheckQueues returns ErrUnsupported unless the cluster has share groups.
 func (m *moveTarget) CheckQueues(ctx context.Context) error {
-	if m.producer.client.elected != nil {
+	if c := m.producer.client; c.options.FullQueues && c.elected() != nil {
 		return errNoShareGroups
 	}
 	req := kmsg.NewPtrApiVersionsRequest()

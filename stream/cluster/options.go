@@ -38,17 +38,26 @@ type Options struct {
 	// SASL authenticates every connection (sasl.mechanism). Default: no authentication.
 	SASL SASL
 
-	// FullQueues makes the client open queues with a keeper in place of Kafka's share groups. They have all the features of an
-	// engine's queue: due times, ids, PerKey, results, workflows and stream.JobsOf. The settings of a QueueConfig apply to
-	// all instances.
+	// FullQueues gives each queue of the client a keeper, and so all the features of an engine's queue: due times, ids, PerKey,
+	// results, workflows and stream.JobsOf. Without it, these have a keeper too:
 	//
-	// On a Runnel server, job.Open and outbox.Outbox.Run turn this on for their client, and only its NewQueue still goes by the option.
-	// On Kafka, the option alone chooses.
+	//   - On a Runnel server, every queue.
+	//   - On Kafka, a queue of job.Open, unless a share group has its name already.
 	//
-	// If the server is a Runnel, it is the keeper that runs the queues, and the seeds may also name its standbys. On Kafka 3.5 or
-	// later, the instances that have a queue open elect one of themselves as the keeper, which stores the queue's state in the
-	// topics _runnel.<queue>.*.
+	// Any other queue is a share group, and the client warns of that once. With FullQueues, a share group's name is
+	// stream.ErrInconsistentProtocol.
+	//
+	// A program that does not open a queue needs FullQueues to reach its jobs: with stream.JobsOf, a Monitor, the web page, cron's
+	// SkipIfOpen, or records with a header such as stream.JobID. An outbox's relay does not need it.
+	//
+	// If the server is a Runnel, it is the keeper that runs the queues, and the seeds may also name its standbys; with FullQueues,
+	// Connect waits for a takeover. On Kafka 3.5 or later, the instances that have a queue open elect one of themselves as the keeper,
+	// which stores the queue's state in the topics _runnel.<queue>.*.
 	FullQueues bool
+	// ShareGroups makes each queue of the client a share group, on Kafka and on a Runnel server, also with job.Open. Use it if workers in
+	// other languages share the queue, or to test against a server what such a queue does on Kafka. The client then refuses records
+	// with a header such as stream.JobID, also from an outbox. It cannot be combined with FullQueues.
+	ShareGroups bool
 	// CacheDir is the directory in which an instance keeps a local copy of a queue's jobs while it is that queue's keeper on
 	// Kafka. The copy is removed afterwards, and it is safe to lose it at any time. Processes can share the directory. Default:
 	// os.TempDir.
@@ -171,6 +180,9 @@ func (o *Options) withDefaults() (Options, error) {
 	d := *cmp.Or(o, &Options{})
 	d.TLS = d.TLS.Clone()
 	errs := []error{checkLength("ClientID", d.ClientID)}
+	if d.FullQueues && d.ShareGroups {
+		errs = append(errs, fmt.Errorf("%w: FullQueues asks for queues with a keeper, and ShareGroups for share groups", kafka.ErrInvalidConfig))
+	}
 	if d.ReplicationFactor < 0 || d.ReplicationFactor > math.MaxInt16 {
 		errs = append(errs, fmt.Errorf("%w: ReplicationFactor is %d", kafka.ErrInvalidConfig, d.ReplicationFactor))
 	}

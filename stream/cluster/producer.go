@@ -38,6 +38,7 @@ type producer struct {
 	sequences   *sequences  // nil without a Name
 	forwarding  *forwarding // nil unless it belongs to Forward
 	halts       bool        // see client.WithHalt
+	isRelay     bool        // see backend.WithRelay
 	sharedID    sharedID    // unused with a session
 	topicChecks sync.Map    // leader → *topicCheck
 	callbacks   usercode.Queue
@@ -92,6 +93,7 @@ func (c *clusterClient) NewProducer(ctx context.Context, cfg stream.ProducerConf
 	}
 	p := &producer{client: c, config: producerDefaults(cfg), halts: client.Halts(ctx), ended: make(chan struct{})}
 	p.sender.producer = p
+	p.isRelay = backend.IsRelay(ctx)
 	p.bounds.Init(ctx, cfg.FailWhenFull, p.insideCallback, func() { p.stopLingering() })
 	p.bounds.Recheck = p.recheckWait
 	p.sharedID = sharedID{busy: make(chans.Mutex, 1), id: noProducerID}

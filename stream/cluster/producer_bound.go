@@ -16,7 +16,7 @@ import (
 
 // A record meets a bound in one of two places:
 //
-//   - With Options.FullQueues, the client has a gate for each queue that it uses. The record waits there before it is buffered, as in an
+//   - The client has a gate for each queue with a keeper that it uses. The record waits there before it is buffered, as in an
 //     engine. That is all there is on Kafka.
 //   - A Runnel server refuses a batch at any bound. The batch is then held: it is sent again until there is room. If it has a record that
 //     is exempt, or has passed a gate, it is sent again at once, with a tag that takes it past the server's bounds.

@@ -158,8 +158,8 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 	t, err := p.choosePartition(e.ctx, r)
 	if p.forwarding != nil && err == nil {
 		t = t.withoutLimits()
-	} else if !p.client.hasFullQueues() {
-		err = cmp.Or(err, checkNoJobHeaders(r.Headers))
+	} else if err == nil {
+		err = p.checkJobHeaders(r.Record)
 	}
 	switch {
 	case err != nil:
@@ -204,22 +204,21 @@ func (p *producer) prepare(r *pendingRecord, e *entry) error {
 const timestampLimits = "message.timestamp.before.max.ms and message.timestamp.after.max.ms; " +
 	"in Kafka 3.5, message.timestamp.difference.max.ms"
 
-// checkNoJobHeaders refuses what a share group would ignore: the job would run early, or twice.
-func checkNoJobHeaders(headers []stream.Header) error {
-	for _, h := range headers {
-		switch h.Key {
-		case kafka.HeaderDue:
-			return fmt.Errorf("%w: the record has the header %s (NotBefore), and a cluster's queues have no due times"+withoutFullQueues,
-				kafka.ErrUnsupported, h.Key)
-		case kafka.HeaderJobID:
-			return fmt.Errorf("%w: the record has the header %s (JobID), and a cluster's queues have no ids"+withoutFullQueues,
-				kafka.ErrUnsupported, h.Key)
-		case kafka.HeaderReplace, kafka.HeaderChild, kafka.HeaderDeadline:
-			return fmt.Errorf("%w: the record has the header %s, which a cluster's queues do not know"+withoutFullQueues,
-				kafka.ErrUnsupported, h.Key)
-		}
+// checkJobHeaders refuses a record with the options of a job, unless the client has reason to expect that a keeper reads them.
+func (p *producer) checkJobHeaders(r *stream.Record) error {
+	c := p.client
+	if c.options.FullQueues || c.keeperLink.Load() != nil {
+		return nil
 	}
-	return nil
+	i := slices.IndexFunc(r.Headers, kafka.IsJobOption)
+	if i < 0 {
+		return nil
+	}
+	hasKeeper, hasShareGroup := c.readersOf(r.Topic)
+	if !hasShareGroup && (hasKeeper || (p.isRelay && c.hasFullQueues())) {
+		return nil
+	}
+	return kafka.JobOptionUnsupported(r.Headers[i])
 }
 
 // choosePartition asks the partitioner, and sets r.tp. It returns the topic, whose limits the record must meet.

@@ -105,19 +105,62 @@ type lease struct {
 	err               error
 }
 
-// NewQueue opens a queue with a keeper if Options.FullQueues is set, and for package job on a Runnel. Otherwise it stores the settings
-// with the share group, and joins the group.
+// NewQueue opens a queue with a keeper if chooseKeeper says so. Otherwise it stores the settings with the share group, and joins the
+// group.
 func (c *clusterClient) NewQueue(ctx context.Context, cfg stream.QueueConfig) (stream.Queue, error) {
 	ctx = usercode.OrBackground(ctx)
+	mayElect := backend.OpeningOf(ctx).PrefersKeeper
+	hasKeeper, err := c.chooseKeeper(ctx, cfg.Group, mayElect)
+	if err != nil {
+		return nil, err
+	}
 	open := c.newShareQueue
-	if c.keeper.Load() != nil && (c.options.FullQueues || backend.OpeningOf(ctx).PrefersFullQueue) {
+	if hasKeeper {
 		open = c.newFullQueue
 	}
 	q, err := open(ctx, cfg)
-	if err == nil {
-		c.admin().clearFittedSegmentAge(ctx, cfg)
+	if err != nil {
+		return nil, err
 	}
-	return q, err
+
+	if hasKeeper {
+		c.shareQueues.Delete(cfg.Group)
+	} else if _, isKnown := c.shareQueues.Swap(cfg.Group, true); !isKnown && !c.options.ShareGroups {
+		c.warnOfShareGroup(ctx, cfg.Group, mayElect)
+	}
+	for _, topic := range cfg.Topics {
+		c.readTopics.Store(queueTopic{cfg.Group, topic}, true)
+	}
+	c.admin().clearFittedSegmentAge(ctx, cfg)
+	return q, nil
+}
+
+// warnOfShareGroup logs that a queue is a share group, although the program has not asked for one.
+func (c *clusterClient) warnOfShareGroup(ctx context.Context, queue string, mayElect bool) {
+	// Deleting the group is no remedy: a keeper would run all records of its topics again.
+	remedy := "open a queue with a new name and a new topic, and let this one drain"
+	if isRunnel, _ := c.isRunnel(ctx); isRunnel {
+		remedy = "upgrade the server"
+	} else if !mayElect {
+		remedy = "set cluster.Options.FullQueues, " + remedy
+	}
+	c.options.Logger.Warn("the queue is a share group: it has at most 10 attempts, a snooze uses one, and dead jobs cannot be listed or retried",
+		"queue", kafka.Printable(queue),
+		"remedy", "for a queue with a keeper, "+remedy+"; to keep the share group without this warning, set cluster.Options.ShareGroups")
+}
+
+type queueTopic struct{ queue, topic string }
+
+// readersOf reports which kinds of queue the client has opened with a topic.
+func (c *clusterClient) readersOf(topic string) (hasKeeper, hasShareGroup bool) {
+	for key := range c.readTopics.Range {
+		if read := key.(queueTopic); read.topic == topic {
+			isShareGroup := c.isShareQueue(read.queue)
+			hasKeeper = hasKeeper || !isShareGroup
+			hasShareGroup = hasShareGroup || isShareGroup
+		}
+	}
+	return hasKeeper, hasShareGroup
 }
 
 // newShareQueue opens a queue that is a share group.
@@ -131,7 +174,6 @@ func (c *clusterClient) newShareQueue(ctx context.Context, cfg stream.QueueConfi
 		return nil, err
 	}
 
-	c.shareQueues.Store(cfg.Group, true)
 	var id [16]byte
 	_, _ = rand.Read(id[:])
 	q := &queue{client: c, config: cfg, memberID: base64.RawURLEncoding.EncodeToString(id[:]), ended: make(chan struct{})}
@@ -352,7 +394,7 @@ func (q *queue) logLastSnooze(l *lease) {
 	q.events.Add(func() {
 		q.client.options.Logger.Error("a job is dead because it has snoozed in its last attempt; a share group counts each snooze as one",
 			"queue", kafka.Printable(q.config.Group), "partition", l.tp, "offset", l.offset, "attempt", l.attempt,
-			"remedy", "set cluster.Options.FullQueues")
+			"remedy", "use a queue with a keeper; see cluster.Options.FullQueues")
 	})
 }
 
@@ -366,7 +408,7 @@ var (
 )
 
 // errSnoozed is the reason for the release after a Snooze. It shows only if the record dies of it.
-var errSnoozed = errors.New("snoozed at its last attempt; on a cluster, a snooze uses one")
+var errSnoozed = errors.New("snoozed at its last attempt; in a share group, a snooze uses one")
 
 // awaitAcks returns the first error of the leases' acknowledgements.
 func awaitAcks(ctx context.Context, ls []*lease) (first error) {

@@ -69,10 +69,10 @@ func queueDefaults(c stream.QueueConfig) (stream.QueueConfig, error) {
 
 	// These are the ranges that a broker allows a group by default.
 	if c.MaxAttempts < 2 || c.MaxAttempts > 10 {
-		errs = append(errs, fmt.Errorf("%w: on a cluster, MaxAttempts is from 2 to 10", kafka.ErrInvalidConfig))
+		errs = append(errs, fmt.Errorf("%w: in a share group, MaxAttempts is from 2 to 10", kafka.ErrInvalidConfig))
 	}
 	if c.Lease < minLease || c.Lease > time.Minute {
-		errs = append(errs, fmt.Errorf("%w: on a cluster, Lease is from 15 s to 60 s", kafka.ErrInvalidConfig))
+		errs = append(errs, fmt.Errorf("%w: in a share group, Lease is from 15 s to 60 s", kafka.ErrInvalidConfig))
 	}
 	return c, errors.Join(errs...)
 }
@@ -82,8 +82,7 @@ func checkShareable(c *stream.QueueConfig) error {
 	var errs []error
 	refuseIf := func(isSet bool, field, why string) {
 		if isSet {
-			errs = append(errs, fmt.Errorf("%w: %s is set, and a cluster's queues %s%s", kafka.ErrUnsupported, field, why,
-				withoutFullQueues))
+			errs = append(errs, fmt.Errorf("%w: %s is set, and share groups %s; %s", kafka.ErrUnsupported, field, why, kafka.NeedsKeeper))
 		}
 	}
 	for _, s := range meta.QueueSettings {

@@ -236,7 +236,7 @@ func TestQueueWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := streamtest.Kafka(t)
 		var log kit.Log
-		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, Logger: log.Logger()})
+		c := connect(t, []string{b.Addr}, cluster.Options{Dial: b.Dial, Logger: log.Logger(), ShareGroups: true})
 		create(t, c, "t", 1)
 		fill(t, c, tp("t", 0), 0, 2)
 		cfg := stream.QueueConfig{Group: "q", Topics: []string{"t", "missing"}, Workers: 2, MaxRunTime: time.Second}

@@ -50,9 +50,9 @@ func (s *shareSession) mayHang() bool {
 
 const (
 	warnSlowFetch = "leases have run out while a fetch crossed a slow link, which uses up attempts; a broker sends at least one " +
-		"whole batch, so lower the producers' BatchSize, raise QueueConfig.Lease, or use Options.FullQueues"
+		"whole batch, so lower the producers' BatchSize, raise QueueConfig.Lease, or use a queue with a keeper"
 	warnRepeatedBatches = "the link is slow, and the broker sends a whole batch for a few of its records; " +
-		"lower the producers' BatchSize, raise QueueConfig.Workers, or use Options.FullQueues"
+		"lower the producers' BatchSize, raise QueueConfig.Workers, or use a queue with a keeper"
 )
 
 // measure learns from a response to a fetch.

@@ -47,7 +47,7 @@ func newFarQueue(t *testing.T, seeds []string, dial dialFunc, config slowlink.Co
 			t.Logf("%.3000s", f.log.String())
 		}
 	})
-	f.direct = connect(t, seeds, cluster.Options{Dial: dial})
+	f.direct = connect(t, seeds, cluster.Options{Dial: dial, ShareGroups: true})
 	create(t, f.direct, "t", 3)
 	create(t, f.direct, "next", 1)
 	return f
@@ -98,7 +98,9 @@ func (f *farQueue) startKeeper(t *testing.T, dial dialFunc) {
 
 // queuesBehindLink has the ways in which a link can lie between jobs and a worker. Each returns the worker's client.
 var queuesBehindLink = map[string]func(t *testing.T, f *farQueue) stream.Client{
-	"share": func(t *testing.T, f *farQueue) stream.Client { return f.connect(t, cluster.Options{Dial: f.far}) },
+	"share": func(t *testing.T, f *farQueue) stream.Client {
+		return f.connect(t, cluster.Options{Dial: f.far, ShareGroups: true})
+	},
 	"full": func(t *testing.T, f *farQueue) stream.Client {
 		return f.connect(t, cluster.Options{Dial: f.far, FullQueues: true})
 	},
@@ -297,7 +299,7 @@ func TestWholeBatchesBehindALink(t *testing.T) {
 	onFarFake(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 15, bytes: 20_000, runTime: 40 * time.Second}
 		f.store(t, b)
-		b.workOff(t, b.open(t, f.connect(t, cluster.Options{Dial: f.far})))
+		b.workOff(t, b.open(t, f.connect(t, cluster.Options{Dial: f.far, ShareGroups: true})))
 		kit.Eq(t, "warnings", f.log.Count("a whole batch for a few of its records"), 1)
 	})
 }
@@ -306,7 +308,7 @@ func TestWholeBatchesBehindALink(t *testing.T) {
 func TestLocksAgeInTransitBehindALink(t *testing.T) {
 	onFarFake(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 2, bytes: 300_000, workers: 2, runTime: time.Minute}
-		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far}))
+		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far, ShareGroups: true}))
 		p := newProducer(t, f.direct, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
 		for i, r := range noise("t", b.jobs, b.bytes) {
 			time.AfterFunc(time.Duration(i)*10*time.Second, func() { p.Produce(t.Context(), &r, nil) })
@@ -319,7 +321,7 @@ func TestBatchOutlastsItsLockBehindALink(t *testing.T) {
 	onFarFake(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 1, bytes: 700_000}
 		f.store(t, b)
-		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far}))
+		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far, ShareGroups: true}))
 		ds := kit.Must(q.Receive(t.Context(), 1))(t)
 		kit.Is(t, q.Accept(t.Context(), ds...), stream.ErrLeaseLost)
 		synctest.Wait()
@@ -331,7 +333,7 @@ func TestRequestTimeoutLimitsAShareFetchBehindALink(t *testing.T) {
 	onFarRunnel(t, slowestLink, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 1, bytes: 700_000}
 		f.store(t, b)
-		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far, RequestTimeout: 30 * time.Second}))
+		q := b.open(t, f.connect(t, cluster.Options{Dial: f.far, RequestTimeout: 30 * time.Second, ShareGroups: true}))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		_, err := q.Receive(ctx, 1)
@@ -345,8 +347,8 @@ func TestWorkerDiesInTransitBehindALink(t *testing.T) {
 		onFarRunnel(t, slowestLink, func(t *testing.T, f *farQueue) {
 			b := backlog{jobs: 1, bytes: 1_000_000}
 			f.store(t, b)
-			far := b.open(t, f.connect(t, cluster.Options{Dial: f.far, FullQueues: isFull}))
-			near := b.open(t, f.connect(t, cluster.Options{Dial: f.near, FullQueues: isFull}))
+			far := b.open(t, f.connect(t, cluster.Options{Dial: f.far, FullQueues: isFull, ShareGroups: !isFull}))
+			near := b.open(t, f.connect(t, cluster.Options{Dial: f.near, FullQueues: isFull, ShareGroups: !isFull}))
 			go far.Receive(t.Context(), 1)
 			time.Sleep(45 * time.Second)
 			f.link.SetDown(true)
@@ -412,7 +414,7 @@ func TestDeadSessionBehindALinkFreesItsJob(t *testing.T) {
 	onFarRunnel(t, slowlink.Config{}, func(t *testing.T, f *farQueue) {
 		b := backlog{jobs: 1, bytes: 100_000}
 		f.store(t, b)
-		kit.Must(b.open(t, f.connect(t, cluster.Options{Dial: f.far})).Receive(t.Context(), 1))(t)
+		kit.Must(b.open(t, f.connect(t, cluster.Options{Dial: f.far, ShareGroups: true})).Receive(t.Context(), 1))(t)
 		f.link.Freeze()
 		other := b.open(t, f.direct)
 		kit.Returns(t, 31*time.Second, "the second attempt", func() { _, _ = other.Receive(t.Context(), 1) })

@@ -53,7 +53,7 @@ func onFakeQueue(t *testing.T, fn func(t *testing.T, q *fakeQueue)) {
 			}
 			return nc, err
 		}
-		q.c = connect(t, addrs, cluster.Options{Dial: muting, Logger: q.log.Logger()})
+		q.c = connect(t, addrs, cluster.Options{Dial: muting, Logger: q.log.Logger(), ShareGroups: true})
 		create(t, q.c, "t", 2)
 		for i := range int32(2) {
 			kit.Check(t, k.MoveTopicPartition("t", i, i))

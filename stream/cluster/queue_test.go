@@ -166,7 +166,7 @@ func TestQueueDeadLetter(t *testing.T) {
 	onKafka(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
 		endWithoutQueues(t, c)
 		enabling := connect(t, kafka.Addrs,
-			cluster.Options{TopicDefaults: map[string]string{"errors.deadletterqueue.group.enable": "true"}})
+			cluster.Options{TopicDefaults: map[string]string{"errors.deadletterqueue.group.enable": "true"}, ShareGroups: true})
 		create(t, enabling, "dead", 1)
 		create(t, enabling, "dlq.t", 1)
 		create(t, c, "t", 1)
@@ -194,7 +194,7 @@ func TestQueueWindow(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*hang)
 		defer cancel()
 		var log kit.Log
-		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.Logger()})
+		c := connect(t, kafka.Addrs, cluster.Options{Logger: log.Logger(), ShareGroups: true})
 		create(t, c, "t", 1)
 		endWithoutQueues(t, c)
 		for i := 0; i < 3000; i += 500 {

@@ -32,9 +32,9 @@ func (a admin) AllQueueNames(ctx context.Context) (names []string, err error) {
 		}
 		return codeError(resp.ErrorCode, "groups", nil)
 	})
-	if err == nil && a.client.elected != nil {
+	if err == nil && a.client.elected() != nil {
 		var full []string
-		full, err = a.client.elected.Names(ctx)
+		full, err = a.client.elected().Names(ctx)
 		names = append(names, full...)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names))), err
@@ -48,8 +48,8 @@ func (a admin) IsShareGroup(ctx context.Context, name string) (bool, error) {
 	if c.keeperLink.Load() != nil {
 		return false, nil
 	}
-	if c.elected != nil {
-		if isFull, err := c.elected.Has(ctx, name); isFull || err != nil {
+	if c.elected() != nil {
+		if isFull, err := c.elected().Has(ctx, name); isFull || err != nil {
 			return false, err
 		}
 	}
@@ -59,6 +59,9 @@ func (a admin) IsShareGroup(ctx context.Context, name string) (bool, error) {
 	}
 	return err == nil, err
 }
+
+// HasOpenedShareGroup tells stream.JobsOf which queues the client's Backend cannot reach.
+func (a admin) HasOpenedShareGroup(name string) bool { return a.client.isShareQueue(name) }
 
 func (a admin) SurveyQueues(ctx context.Context, names ...string) (_ []internals.Survey, err error) {
 	ctx = backend.OnlyLooking(ctx)
@@ -108,7 +111,7 @@ func (a admin) surveyQueue(ctx context.Context, name string) (s internals.Survey
 // keeperOf returns the keeper of a queue. It asks the queue's group and not the keeper itself, so it works with a keeper of any
 // version.
 func (a admin) keeperOf(ctx context.Context, queue string) backend.Keeper {
-	if a.client.elected == nil {
+	if a.client.elected() == nil {
 		return backend.Keeper{State: backend.KeeperIsServer}
 	}
 	switch g, err := a.conn.describeClassicGroup(ctx, queue); {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/cron"
@@ -91,12 +90,11 @@ func withBothOn(t *testing.T, withClients func(*testing.T, func(*rig)), scenario
 	})
 }
 
-// withShareGroups is withRig on Kafka without FullQueues. The rig has no engine.
+// withShareGroups is withRig with a client of share groups. The rig has no engine.
 func withShareGroups(t *testing.T, fn func(r *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		server := streamtest.Kafka(t)
-		options := &cluster.Options{Dial: server.Dial}
-		elected.Tuning{}.Apply(options) // the client takes the server for Kafka
+		options := &cluster.Options{Dial: server.Dial, ShareGroups: true}
 		client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, options))(t)
 		t.Cleanup(func() { kit.Check(t, client.Close()) })
 		fn(&rig{t: t, client: client})

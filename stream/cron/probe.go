@@ -34,7 +34,8 @@ func (p *probe) inVirtualTime() bool {
 // checkSupport returns an error if the job needs a backend, and there is none.
 func (p *probe) checkSupport(job Job) error {
 	if job.SkipIfOpen && p.backend() == nil {
-		return fmt.Errorf("%w: SkipIfOpen needs an engine in this process, or cluster.Options.FullQueues", stream.ErrUnsupported)
+		return fmt.Errorf("%w: on a cluster, SkipIfOpen needs a client that has opened a queue with a keeper, or cluster.Options.FullQueues",
+			stream.ErrUnsupported)
 	}
 	return nil
 }

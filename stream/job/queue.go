@@ -30,10 +30,10 @@ type Config struct {
 	// Workers is how many handlers Run calls at a time; 0: Queue.Workers, or 1.
 	Workers int
 	// Queue has the other settings of the queue. Its Group is Name, and its Topics are by default only Name. A KeepFinished
-	// of 0 means a day, and a negative one no history. A share group on Kafka has no history.
+	// of 0 means a day, and a negative one no history. A share group has no history.
 	Queue stream.QueueConfig
-	// Topic is passed to Admin.EnsureTopic for each topic of the queue. A topic that Open creates on an engine also gets
-	// DeleteFinished, unless KeepRecords is set.
+	// Topic is passed to Admin.EnsureTopic for each topic of the queue. A topic that Open creates also gets
+	// DeleteFinished, unless KeepRecords is set or the client has only share groups.
 	Topic       stream.TopicConfig
 	KeepRecords bool
 	// Producer configures the producer of Enqueue. It must have no Name, no TransactionalID, and not AcksNone.
@@ -122,13 +122,14 @@ type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) 
 
 // Open creates the queue and its topics if they are missing. No job runs before Run.
 //
-// On an engine and on a Runnel server, the queue has all features. On Kafka, cluster.Options.FullQueues gives it a keeper and so the same
-// features. Without that option it is a share group.
+// The queue has all features: on an engine, on a Runnel server, and on Kafka, where the instances elect one of themselves to run it.
+// It is a share group instead with cluster.Options.ShareGroups, and on Kafka if a share group has its name already, which logs a warning.
 //
 // If the queue exists, settings such as PerKey apply only from Run to Close, so a program that only enqueues does not change them; see
 // stream.QueueConfig. In a share group, Open itself stores them.
 //
-// Errors: stream.ErrInvalidConfig; those of Admin.EnsureTopic, Client.NewQueue and Client.NewProducer.
+// Errors: stream.ErrInvalidConfig; cluster.ErrAccessDenied, which names the rights; those of Admin.EnsureTopic, Client.NewQueue and
+// Client.NewProducer.
 func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	ctx = usercode.OrBackground(ctx)
 	if c == nil {
@@ -137,7 +138,7 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	if err := config.Validate(); err != nil {
 		return nil, err
 	}
-	if err := internals.PreferFullQueues(ctx, c); err != nil {
+	if err := internals.PreferKeeper(ctx, c, config.Name); err != nil {
 		return nil, err
 	}
 	logger := client.LoggerOrDefault(config.Logger)
@@ -152,14 +153,18 @@ func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 		q.topic = config.Name
 	}
 	for _, topic := range q.config.Topics {
-		if err := ensureTopic(ctx, c.Admin(), topic, &config); err != nil {
+		switch err := ensureTopic(ctx, c.Admin(), topic, &config); {
+		case errors.Is(err, kafka.ErrAccessDenied):
+			return nil, fmt.Errorf("topic %s: %w; the queue needs Read on it, Write to enqueue, Create if it is missing, "+
+				"and the rights of Admin.EnsureTopic for Config.Topic", topic, err)
+		case err != nil:
 			return nil, fmt.Errorf("topic %s: %w", topic, err)
 		}
 	}
 
 	var err error
 	opening := backend.Opening{
-		PrefersFullQueue: true, DefersSettings: true, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare },
+		PrefersKeeper: true, DefersSettings: true, Opened: func(declare func([]kinds.Kind)) { q.mu.declare = declare },
 	}
 	if q.queue, err = newQueue(backend.WithOpening(ctx, opening), c, &config); err != nil {
 		return nil, err
@@ -210,7 +215,7 @@ func newQueue(ctx context.Context, c stream.Client, config *Config) (stream.Queu
 	return c.NewQueue(ctx, config.queueConfig())
 }
 
-// Jobs lets you find, cancel, move and retry the queue's jobs. In a share group on Kafka, all their calls return stream.ErrUnsupported.
+// Jobs lets you find, cancel, move and retry the queue's jobs. In a share group, all their calls return stream.ErrUnsupported.
 func (q *Queue) Jobs() *stream.Jobs { return q.jobs }
 
 // Producer returns the producer of Enqueue, for example to send many records of Kind.Record in one call. Close closes it.

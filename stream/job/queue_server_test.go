@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
-	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
@@ -23,12 +22,6 @@ func connectToServer(t *testing.T, o cluster.Options) stream.Client {
 	client := kit.Must(cluster.Connect(t.Context(), []string{server.Addr}, &o))(t)
 	t.Cleanup(func() { kit.Check(t, client.Close()) })
 	return client
-}
-
-// likeKafka makes a client take its server for Kafka.
-func likeKafka(o cluster.Options) *cluster.Options {
-	elected.Tuning{}.Apply(&o)
-	return &o
 }
 
 // runSnoozer runs a job that snoozes 20 times, and returns how often its handler was called.
@@ -60,11 +53,7 @@ func TestServerNeedsNoOption(t *testing.T) {
 		kit.Eq(t, "state", kit.Must(stream.JobsOf(client, "jobs").Get(ctx, "a"))(t).State, stream.JobScheduled)
 		kit.Eq(t, "history", kit.Must(client.Admin().Groups(ctx, "jobs"))(t)[0].Queue.KeepFinished, day)
 
-		// NewQueue still goes by the option, and the metrics have both kinds of queue.
-		plain := stream.QueueConfig{Group: "plain", Topics: []string{"jobs"}, PerKey: 1}
-		kit.Says(t, errOf(client.NewQueue(ctx, plain)), stream.ErrUnsupported, "FullQueues")
-		plain.PerKey = 0
-		kit.Must(client.NewQueue(ctx, plain))(t)
+		kit.Must(client.NewQueue(ctx, stream.QueueConfig{Group: "plain", Topics: []string{"jobs"}, PerKey: 1}))(t)
 		metrics := client.Metrics()
 		kit.Check(t, metrics.Err)
 		kit.Eq(t, "queues in the metrics", len(metrics.Queues), 2)
@@ -75,7 +64,7 @@ func TestServerNeedsNoOption(t *testing.T) {
 func TestShareGroupLogsTheLastSnooze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log kit.Log
-		client := connectToServer(t, *likeKafka(cluster.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+		client := connectToServer(t, cluster.Options{ShareGroups: true, Logger: log.Logger()})
 		kit.Eq(t, "calls", runSnoozer(t, kit.Must(job.Open(t.Context(), client, job.Config{Name: "jobs"}))(t)), 10)
 		kit.Eq(t, "errors in "+log.String(), strings.Count(log.String(), `ERROR msg="a job is dead because it has snoozed`), 1)
 		kit.Eq(t, "deaths in "+log.String(), strings.Count(log.String(), "is dead"), 1)
@@ -86,7 +75,7 @@ func TestShareGroupLogsADeathOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log kit.Log
 		logger := slog.New(slog.NewTextHandler(&log, nil))
-		client := connectToServer(t, *likeKafka(cluster.Options{Logger: logger}))
+		client := connectToServer(t, cluster.Options{ShareGroups: true, Logger: logger})
 		q := kit.Must(job.Open(t.Context(), client, job.Config{Name: "jobs", Logger: logger, Queue: stream.QueueConfig{MaxAttempts: 2}}))(t)
 		flow.Handle(q, func(_ context.Context, j *textJob) error {
 			if j.Args == "rejected" {

@@ -120,11 +120,11 @@ func TestWrappedClientFindsTheJobs(t *testing.T) {
 	})
 }
 
-func TestOnACluster(t *testing.T) {
+func TestInAShareGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		broker := streamtest.Kafka(t)
-		client := kit.Must(cluster.Connect(ctx, []string{broker.Addr}, likeKafka(cluster.Options{Dial: broker.Dial})))(t)
+		client := kit.Must(cluster.Connect(ctx, []string{broker.Addr}, &cluster.Options{Dial: broker.Dial, ShareGroups: true}))(t)
 		t.Cleanup(func() { kit.Check(t, client.Close()) })
 		withHistory := job.Config{Name: "jobs", Queue: stream.QueueConfig{KeepFinished: day}}
 		kit.Says(t, errOf(job.Open(ctx, client, withHistory)), stream.ErrUnsupported, "KeepFinished")

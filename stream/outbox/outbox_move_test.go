@@ -126,7 +126,7 @@ func TestDerivedTokensAfterAMove(t *testing.T) {
 // connectToCluster returns the client of a new server. With FullQueues, it takes that for Kafka.
 func connectToCluster(t *testing.T, fullQueues bool) stream.Client {
 	b := streamtest.Kafka(t)
-	o := cluster.Options{Dial: b.Dial, FullQueues: fullQueues, Logger: slog.New(slog.DiscardHandler)}
+	o := cluster.Options{Dial: b.Dial, FullQueues: fullQueues, ShareGroups: !fullQueues, Logger: slog.New(slog.DiscardHandler)}
 	elected.Tuning{FS: vfs.NewMemory(), Slowdown: 60}.Apply(&o)
 	c := kit.Must(cluster.Connect(t.Context(), []string{b.Addr}, &o))(t)
 	t.Cleanup(func() { kit.Check(t, c.Close()) })

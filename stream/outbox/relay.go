@@ -41,8 +41,11 @@ func isAny(err error, kinds []error) bool {
 // the client's Metrics.Outboxes.
 //
 // Before it deletes rows of Once, Run lists the open and dead jobs of their queues, at most 24 times in a KeepOnce. It cannot see those
-// of a share group on Kafka, of another instance's engine, or of a queue that it has no right to ask. On a Runnel server, Run turns
-// cluster.Options.FullQueues on for its client, as job.Open does.
+// of a share group on Kafka, of another instance's engine, or of a queue that it has no right to ask.
+//
+// On a cluster, Run sends rows with a header such as stream.JobID or stream.NotBefore, even if this process never opens their queue. A
+// share group would ignore these, so such a row fails with cluster.Options.ShareGroups, or if the client has opened a share group with
+// the row's topic.
 //
 // Every instance may call Run. A lease in the database chooses the one that sends, and the others stand by. One of them takes over
 // within 2 s after the leader has returned, and about 10 s after it has died. A relay that starts with the leader's engine takes
@@ -185,7 +188,7 @@ func (r *relay) serve(ctx context.Context) (err error) {
 		return err
 	}
 	// The rows may have ids and due times, even if this process never opens their queue.
-	if err := internals.PreferFullQueues(ctx, r.client); err != nil {
+	if err := internals.PreferKeeper(ctx, r.client, ""); err != nil {
 		return err
 	}
 	if r.membership.self.engine, err = r.ensureListTopic(ctx); err != nil {

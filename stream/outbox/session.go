@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/bound"
@@ -53,7 +54,7 @@ type session struct {
 
 func (s *session) run(ctx context.Context) (err error) {
 	// The new producer ends the last transaction of the old one, so the lists are final before they are read.
-	if s.producer, err = s.client.NewProducer(bound.Terms{Turns: &s.turns}.Mark(ctx), s.config.Producer); err != nil {
+	if s.producer, err = s.client.NewProducer(bound.Terms{Turns: &s.turns}.Mark(backend.WithRelay(ctx)), s.config.Producer); err != nil {
 		return err
 	}
 	defer s.closeProducer(ctx)

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
@@ -41,9 +42,10 @@ type Ticket struct {
 }
 
 // Enqueue is job.Kind.Enqueue in a transaction: the job exists if and only if tx commits. A job without stream.JobID gets the token of
-// its row as its id, except on a cluster without FullQueues. To enqueue a job without such an id, use Add.
+// its row as its id, except in a share group. To enqueue a job without such an id, use Add.
 //
-// Errors: those of job.Kind.Record and of Add. Enqueue also needs the right to select the column id.
+// Errors: those of job.Kind.Record and of Add; stream.ErrUnsupported in a share group, for a header such as stream.JobID. Enqueue also
+// needs the right to select the column id.
 func Enqueue[A any](
 	ctx context.Context, box *Outbox, tx *sql.Tx, q *job.Queue, kind job.Kind[A], args A, headers ...stream.Header,
 ) (Ticket, error) {
@@ -81,7 +83,12 @@ func EnqueueStatement[A any](
 		Replaces: headerOf(record, stream.HeaderReplace) != "", Outbox: box, Queue: q,
 	}
 	record.Timestamp = time.UnixMilli(t.UnixMilli) // the history knows a job by it when its record has left the log
-	if _, err := internals.BackendOfJobs(q.Jobs()); err == nil && t.ID == "" {
+	if _, err := internals.BackendOfJobs(q.Jobs()); err != nil {
+		// A relay in another process does not know that the queue is a share group.
+		if i := slices.IndexFunc(record.Headers, kafka.IsJobOption); i >= 0 {
+			return "", nil, Ticket{}, kafka.JobOptionUnsupported(record.Headers[i])
+		}
+	} else if t.ID == "" {
 		t.ID = t.Token
 		record.Headers = append(record.Headers, stream.JobID(t.ID))
 	}

@@ -97,7 +97,8 @@ func TestReleaseAtCloseHasNoDelay(t *testing.T) {
 func TestClusterQueueHasOnlyItsOwnBackoff(t *testing.T) {
 	withShareRig(t, stream.QueueConfig{Backoff: minutesBy}, func(t *testing.T, r *rig) {
 		r.enqueue(1)
-		c := kit.Must(cluster.Connect(t.Context(), []string{r.s.Addr()}, &cluster.Options{Dial: r.s.Dial, ClientID: "shop"}))(t)
+		o := &cluster.Options{Dial: r.s.Dial, ClientID: "shop", ShareGroups: true}
+		c := kit.Must(cluster.Connect(t.Context(), []string{r.s.Addr()}, o))(t)
 		defer c.Close()
 		q := kit.Must(c.NewQueue(t.Context(), stream.QueueConfig{Group: "q", Topics: []string{"t"}}))(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

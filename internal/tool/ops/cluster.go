@@ -19,7 +19,7 @@ import (
 
 // ErrShareGroup refuses an operation on the jobs of a share group. It matches stream.ErrUnsupported.
 var ErrShareGroup = fmt.Errorf("%w: Kafka knows only the backlog of a share group, so listing, changing or pausing its jobs "+
-	"needs a queue that its program has opened with cluster.Options.FullQueues", stream.ErrUnsupported)
+	"needs a queue with a keeper; see cluster.Options.FullQueues", stream.ErrUnsupported)
 
 // jobsRequest is a request about the jobs of one queue.
 type jobsRequest interface{ queueName() Text }

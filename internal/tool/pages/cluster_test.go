@@ -87,7 +87,7 @@ func TestScreensOfShareGroups(t *testing.T) {
 		s.sees("?list=schedules", "nightly")
 		s.sees("?schedule=nightly", "this leaves out mail")
 		s.sees("?find=order", "this leaves out mail")
-		kit.Contains(t, s.confirm("?queue=mail&change=pause"), "400 ", "needs a queue that its program has opened with")
+		kit.Contains(t, s.confirm("?queue=mail&change=pause"), "400 ", "needs a queue with a keeper")
 		kit.Eq(t, "status of a job", s.request(http.MethodGet, jobAddress("mail", "jobs", 0, 0), nil).Code, http.StatusBadRequest)
 	})
 }

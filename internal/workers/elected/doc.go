@@ -1,6 +1,5 @@
-// Package elected runs the queues on Kafka that are opened with cluster.Options.FullQueues. The instances that have a
-// queue open elect one of themselves as its keeper, and are its workers through package keeper. Kafka holds all that must last,
-// so any instance can be lost with its disk.
+// Package elected runs the queues with a keeper on Kafka. The instances that have a queue open elect one of themselves as its
+// keeper, and are its workers through package keeper. Kafka holds all that must last, so any instance can be lost with its disk.
 //
 //	the user's topics ----> feed ----> mirror <---- internal/queue ----> statelog ----> _runnel.<queue>.state
 //	                                                      ^

@@ -52,6 +52,13 @@ func escape(queue string) string {
 	return string(escaped)
 }
 
+// Rights lists what an instance needs to open a queue, and to be its keeper.
+func Rights(queue string) string {
+	return fmt.Sprintf("Create, Read, Write, Delete and DescribeConfigs on the topics with the prefix %q, Read on the group %q and on the "+
+		"queue's topics, Write on its DeadLetter, and for workflows Write on the transactional id %q",
+		topicPrefix+escape(queue)+".", queue, newSite(nil, queue).transactionalID)
+}
+
 // QueueOfTopic returns the queue that has created a topic for itself, or "".
 func QueueOfTopic(topic string) string {
 	escaped, _, _ := strings.Cut(strings.TrimPrefix(topic, topicPrefix), ".")
@@ -132,7 +139,7 @@ func (s *site) checkName(ctx context.Context, fromGroup string) error {
 	case err != nil:
 		return err
 	case g.IsShareGroup:
-		return fmt.Errorf("%w: %q is a share group, which only a client without FullQueues can use; delete it, or choose another name",
+		return fmt.Errorf("%w: %q is a share group, which cannot get a keeper; open it without FullQueues, or choose another name",
 			kafka.ErrInconsistentProtocol, s.queue)
 	case fromGroup != s.queue && (g.Members > 0 || len(g.Offsets) > 0):
 		return fmt.Errorf("%w; QueueConfig.FromGroup turns it into one", kafka.NotAQueue(s.queue))
@@ -232,7 +239,7 @@ func (s *site) checkState(ctx context.Context) error {
 	case found[s.state].Leaders == nil:
 		return s.confirmMissing(ctx, s.state, s.stateError(fmt.Errorf("%w: the topic has been deleted", statelog.ErrIncomplete)))
 	case found[s.state].ID == meta.TopicID{}:
-		return fmt.Errorf("%w: the cluster has no topic ids; FullQueues needs Kafka 3.5 or later", kafka.ErrUnsupported)
+		return fmt.Errorf("%w: the cluster has no topic ids; a queue with a keeper needs Kafka 3.5 or later", kafka.ErrUnsupported)
 	}
 	return s.checkSettings(ctx, kafka.ErrCorrupt)
 }

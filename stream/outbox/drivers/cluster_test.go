@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/realkafka"
 	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/streamtest"
+	"github.com/runnelmq/runnel/stream/wire"
 )
 
 // The client of a cluster talks Kafka's protocol, here to an engine.
 func TestClusterClient(t *testing.T) {
 	onSQLite(t, func(w *world) {
-		var options cluster.Options
-		elected.Tuning{}.Apply(&options) // the client takes the server for Kafka
-		w.connect(options)
+		w.connect(cluster.Options{ShareGroups: true})
 		clusterScenario(w)
 	})
 }
@@ -52,6 +52,37 @@ func TestElectedKeeper(t *testing.T) {
 		elected.Tuning{}.Apply(&options)
 		w.connect(options)
 		fullQueueScenario(w)
+	})
+}
+
+// On Kafka with no option, the relay sends jobs with ids, although its own client has not opened their queue.
+func TestRelayOfAnotherProcessOnKafka(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		defer w.stop()
+		var options cluster.Options
+		elected.Tuning{FS: vfs.NewMemory()}.Apply(&options)
+		w.connect(options)
+		options.Dial = wire.Dialer(w.eng)
+		worker := kit.Must(cluster.Connect(w.t.Context(), []string{"kafka:9092"}, &options))(w.t)
+		w.t.Cleanup(func() { _ = worker.Close() })
+		q := w.openQueue(worker, stream.QueueConfig{})
+		w.start()
+		w.wantResult(w.enqueue(w.relay.Outbox, q, "a"), "a")
+	})
+}
+
+// The relay's client knows that this topic is a share group's, which would run the job at once.
+func TestRelayRefusesDueTimesOfAShareGroup(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		defer w.stop()
+		var options cluster.Options
+		elected.Tuning{}.Apply(&options)
+		w.connect(options)
+		kit.Must(w.client.NewQueue(w.t.Context(), stream.QueueConfig{Group: "q", Topics: []string{topic}}))(w.t)
+		w.send("a")
+		w.addRecords(stream.Record{Topic: topic, Headers: []stream.Header{stream.NotBefore(time.Now().Add(time.Hour))}})
+		w.settle()
+		kit.Eq(w.t, "refused rows", w.count("error LIKE '%runnel.due%'"), 1)
 	})
 }
 
@@ -107,7 +138,7 @@ func TestRealKafka(t *testing.T) {
 	kit.LongOnly(t, "needs Maven and Java")
 	kafka := kit.Must(realkafka.Start(t.Context(), realkafka.Options{}))(t)
 	defer kafka.Close()
-	client := kit.Must(cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{Logger: discard}))(t)
+	client := kit.Must(cluster.Connect(t.Context(), kafka.Addrs, &cluster.Options{Logger: discard, ShareGroups: true}))(t)
 	defer client.Close()
 	streamtest.CreateTopic(t, client, topic, 1)
 	streamtest.CreateTopic(t, client, "probes", 1)

@@ -157,7 +157,7 @@ func checkCluster(r *queueRig, cluster api.Cluster[stream.QueueInfo]) {
 	kit.Is(t, errorOf(cluster.LastSequences(t.Context())), stream.ErrUnknownTopic)
 	kit.Eq(t, "slow link", cluster.IsLinkSlow(), false)
 	kit.Eq(t, "has a logger", cluster.Logger() != nil, true)
-	r.ok(cluster.PreferFullQueues(ctx))
+	r.ok(cluster.PreferKeeper(ctx, "q"))
 	r.ok(cluster.AbortAbandonedTxns(ctx, stream.TopicPartition{Topic: "jobs"}))
 	s := kit.Must(cluster.SurveyQueues(ctx))(t)[0]
 	kit.Eq(t, "survey", fmt.Sprintln(s.Name, s.Err, s.Info.Ready, s.Pace.Accepted), "q <nil> 2 1\n")

@@ -99,7 +99,9 @@ func TestClientWithoutTheOption(t *testing.T) {
 	withRig(t, func(r *rig) {
 		in := r.connect()
 		r.ok(errors.Join(in.tryOpen(plain), in.Close()))
-		c := kit.Must(cluster.Connect(r.ctx, []string{"kafka:9092"}, &cluster.Options{Dial: r.server.Load().Dial}))(r)
+		o := &cluster.Options{Dial: r.server.Load().Dial}
+		elected.Tuning{}.Apply(o) // the client takes the server for Kafka
+		c := kit.Must(cluster.Connect(r.ctx, []string{"kafka:9092"}, o))(r)
 		defer c.Close()
 		_, errOpen := c.NewQueue(r.ctx, stream.QueueConfig{Group: "q", Topics: []string{"jobs"}})
 		_, errExplain := c.Admin().Explain(r.ctx, "q")
