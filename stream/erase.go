@@ -80,6 +80,9 @@ func EraseKeys(ctx context.Context, c Client, topic string, keys ...[]byte) (inf
 // the rest.
 func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOptions) (report EraseReport, err error) {
 	ctx = usercode.OrBackground(ctx)
+	if usercode.IsNil(c) {
+		return report, errNilClient
+	}
 	if slices.ContainsFunc(keys, func(key []byte) bool { return key == nil }) {
 		return report, fmt.Errorf("%w: a key to erase is nil", kafka.ErrInvalidRecord)
 	}

@@ -274,7 +274,8 @@ func (f *JobFilter) toQueue() (query.Filter, error) {
 type Jobs struct {
 	//lint:ignore U1000 staticcheck does not see that hidden.Of uses it
 	jobsPart
-	queue string
+	queue        string
+	hasNilClient bool // JobsOf has no error to return, so each call does
 }
 
 type jobsPart = hidden.Part[jobsInside]
@@ -296,10 +297,16 @@ func newJobs(a Admin, queue string) *Jobs {
 // Jobs returns the jobs of the queue with this QueueConfig.Group. JobsOf does so for any client.
 func (e *Engine) Jobs(queue string) *Jobs { return newJobs(admin{e}, queue) }
 
+var errNilClient = fmt.Errorf("%w: the client is nil", kafka.ErrInvalidConfig)
+
 // JobsOf is like Engine.Jobs, but takes any client. If c has a method Jobs like the engine's, as a wrapper of a client may,
 // JobsOf calls it. Otherwise it reaches the queue through c.Admin. On a cluster, open the queue first, or set
-// cluster.Options.FullQueues. Otherwise, and for a share group, the calls of the result return ErrUnsupported.
+// cluster.Options.FullQueues. Otherwise the calls of the result return ErrUnsupported, as they do for a share group that c has opened.
+// For a nil client they return ErrInvalidConfig.
 func JobsOf(c Client, queue string) *Jobs {
+	if usercode.IsNil(c) {
+		return &Jobs{queue: queue, hasNilClient: true}
+	}
 	if client, ok := c.(interface{ Jobs(queue string) *Jobs }); ok {
 		return client.Jobs(queue)
 	}
@@ -310,6 +317,9 @@ func (j *Jobs) backend() jobsBackend { return hidden.Of(j).Backend }
 
 // check returns an error unless there is a backend.
 func (j *Jobs) check() error {
+	if j.hasNilClient {
+		return errNilClient
+	}
 	if j.backend() == nil {
 		return fmt.Errorf("%w: the client cannot reach the jobs of queue %q; %s", kafka.ErrUnsupported, j.queue, kafka.NeedsKeeper)
 	}

@@ -74,6 +74,9 @@ func ticketOf(p Producer, r *Record, receipt Receipt) Ticket {
 // ProduceSync. If the record is stored and the queue cannot say whether it is a duplicate, the error matches ErrOutcomeUnknown.
 func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, error) {
 	ctx = usercode.OrBackground(ctx)
+	if usercode.IsNil(p) {
+		return Ticket{}, fmt.Errorf("%w: the producer is nil", kafka.ErrInvalidConfig)
+	}
 	if r == nil {
 		return Ticket{}, fmt.Errorf("%w: it is nil", kafka.ErrInvalidRecord)
 	}

@@ -2,11 +2,21 @@ package cluster_test
 
 import (
 	"context"
+	"database/sql"
+	"io"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
+	"github.com/runnelmq/runnel/stream/cron"
+	"github.com/runnelmq/runnel/stream/inspect"
+	"github.com/runnelmq/runnel/stream/job"
+	"github.com/runnelmq/runnel/stream/outbox"
+	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // callWithoutContext calls each method of T that takes a context, with nil for it. Methods named in last come last.
@@ -83,6 +93,42 @@ func TestNilContext(t *testing.T) {
 		transactional := newProducer(t, c, stream.ProducerConfig{TransactionalID: "nil context"})
 		callWithoutContext(t, kit.Must(transactional.Begin(t.Context()))(t), "Commit", "Abort")
 		callWithoutContext(t, c.Admin(), "DeleteGroup", "DeleteTopic")
+	})
+}
+
+// A nil client is an error, also as the nil *Engine of an Open that has failed. So is a nil producer.
+func TestNilClient(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		ctx := t.Context()
+		errOf := func(_ any, err error) error { return err }
+		for _, c := range []stream.Client{nil, (*stream.Engine)(nil)} {
+			var listErr error
+			for _, err := range cron.List(ctx, c) {
+				listErr = err
+			}
+			for name, err := range map[string]error{
+				"JobsOf":          stream.JobsOf(c, "q").Pause(ctx),
+				"EraseKeys":       errOf(stream.EraseKeys(ctx, c, "t", []byte("key"))),
+				"job.Open":        errOf(job.Open(ctx, c, job.Config{Name: "q"})),
+				"cron.Run":        cron.Run(ctx, c, cron.Config{Jobs: []cron.Job{{Name: "a", Schedule: "@daily", Topic: "t"}}}),
+				"cron.Open":       errOf(cron.Open(ctx, c, cron.SchedulerConfig{})),
+				"cron.List":       listErr,
+				"Outbox.Run":      outbox.New(new(sql.DB), outbox.Config{}).Run(ctx, c),
+				"state.New":       errOf(state.New(c, state.Config{Name: "p"})),
+				"state.NewShards": errOf(state.NewShards(c, state.Config{Name: "p"}, 1, func(*state.Processor) {})),
+				"state.Export":    state.Export(ctx, c, "p", io.Discard, state.ExportOptions{}),
+				"state.Import":    errOf(state.Import(ctx, c, "p", strings.NewReader(""), state.ImportOptions{})),
+				"Move":            errOf(cluster.Move(ctx, eng, c, cluster.MoveOptions{})),
+				"NewMonitor":      cluster.NewMonitor(c).Metrics().Err,
+				"History.Check":   new(streamtest.History).Check(ctx, c),
+			} {
+				kit.ErrorOf(t, name, err, stream.ErrInvalidConfig)
+			}
+		}
+		kit.Is(t, inspect.Serve(nil), stream.ErrInvalidConfig)
+
+		q := kit.Must(job.Open(ctx, eng, job.Config{Name: "q"}))(t)
+		kit.Says(t, errOf(q.Jobs().Enqueue(ctx, nil, &stream.Record{Topic: "q"})), stream.ErrInvalidConfig, "producer")
 	})
 }
 

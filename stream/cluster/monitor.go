@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
@@ -43,7 +44,7 @@ type Monitor struct {
 // does not need to be closed.
 func NewMonitor(client stream.Client, queues ...string) *Monitor {
 	m := &Monitor{queues: slices.Clone(queues)}
-	if client != nil {
+	if !usercode.IsNil(client) {
 		m.cluster = internals.ClusterOf(client)
 	}
 	return m

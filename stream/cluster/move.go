@@ -50,7 +50,7 @@ type MoveOptions struct {
 	//   - has open jobs with steps, signals, messages, a parent or children, Replace or NotAfter.
 	AcceptQueueLoss bool
 	// FullQueues makes the switch move each queue completely: its settings, each job in its state, the ids and the history. The
-	// client needs Options.FullQueues, and the program must connect with that option afterwards. All topics of a queue must switch
+	// client needs Options.FullQueues, and so does a program that opens the queues with NewQueue. All topics of a queue must switch
 	// together. FullQueues cannot be combined with SkipQueues or AcceptQueueLoss. Without it, the queues become share groups.
 	FullQueues bool
 	// RenameOutboxes maps an outbox's Config.Name to the name that it gets on the cluster, where two services cannot share a name.
@@ -136,7 +136,7 @@ type MoveInfo struct {
 // [the guide to moving]: https://github.com/runnelmq/runnel/blob/main/docs/kafka/move.md
 func Move(ctx context.Context, eng *stream.Engine, client stream.Client, o MoveOptions) (MoveInfo, error) {
 	ctx = usercode.OrBackground(ctx)
-	if eng == nil || client == nil {
+	if eng == nil || usercode.IsNil(client) {
 		return MoveInfo{}, fmt.Errorf("%w: Move needs an engine and a client", stream.ErrInvalidConfig)
 	}
 	info, err := move.Run(ctx, move.Local{Engine: eng}, client, move.Options{

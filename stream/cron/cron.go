@@ -47,7 +47,7 @@ var errNilClient = fmt.Errorf("%w: the client is nil", stream.ErrInvalidConfig)
 // continue meanwhile. These errors stop all jobs and are returned: ErrInvalidConfig, ErrInvalidTopic, ErrRecordTooLarge, ErrUnsupported,
 // ErrReadOnly and ErrClosed of package stream. A client that has been closed is noticed only at the next tick.
 func Run(ctx context.Context, client stream.Client, c Config) error {
-	if client == nil {
+	if usercode.IsNil(client) {
 		return errNilClient
 	}
 	if err := c.Validate(); err != nil {

@@ -36,7 +36,7 @@ type Status struct {
 func List(ctx context.Context, client stream.Client) iter.Seq2[Status, error] {
 	ctx = usercode.OrBackground(ctx)
 	return func(yield func(Status, error) bool) {
-		if client == nil {
+		if usercode.IsNil(client) {
 			yield(Status{}, errNilClient)
 			return
 		}

@@ -71,7 +71,7 @@ type Scheduler struct {
 // missing. Nothing is enqueued until Scheduler.Run. Errors: ErrInvalidConfig, ErrReadOnly, ErrCorrupt and other storage
 // errors.
 func Open(ctx context.Context, client stream.Client, c SchedulerConfig) (*Scheduler, error) {
-	if client == nil {
+	if usercode.IsNil(client) {
 		return nil, errNilClient
 	}
 	if err := c.Validate(); err != nil {

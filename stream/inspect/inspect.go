@@ -31,8 +31,11 @@ import (
 // in pagers. It refuses a command that speaks another version of the protocol; install the command from the program's Runnel version.
 //
 // Errors: stream.ErrUnsupported for a read-only or in-memory engine, and on Windows; stream.ErrInvalidConfig if the
-// engine is already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.
+// engine is nil or already served; stream.ErrClosed; file system errors. The engine is not affected by any of them.
 func Serve(eng *stream.Engine) error {
+	if eng == nil {
+		return fmt.Errorf("inspect: %w: the engine is nil", stream.ErrInvalidConfig)
+	}
 	b := internals.Broker(eng)
 	dir, ok := b.LockedDirOnDisk()
 	if !ok {

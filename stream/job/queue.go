@@ -132,7 +132,7 @@ type handler func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) 
 // Client.NewProducer.
 func Open(ctx context.Context, c stream.Client, config Config) (*Queue, error) {
 	ctx = usercode.OrBackground(ctx)
-	if c == nil {
+	if usercode.IsNil(c) {
 		return nil, invalid("the client is nil")
 	}
 	if err := config.Validate(); err != nil {

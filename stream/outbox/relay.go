@@ -84,7 +84,7 @@ func (o *Outbox) Run(ctx context.Context, client stream.Client) error {
 	if o.invalid != nil {
 		return o.invalid
 	}
-	if o.tables.db == nil || client == nil {
+	if o.tables.db == nil || usercode.IsNil(client) {
 		return fmt.Errorf("outbox: %w: Run needs a database and a client", stream.ErrInvalidConfig)
 	}
 	r := o.newRelay(client)

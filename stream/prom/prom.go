@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -32,7 +33,7 @@ type Source interface {
 // that name is renamed to job_forwarder, job_kind, job_outbox, job_processor or job_shard.
 func NewCollector(source Source, labels prometheus.Labels) prometheus.Collector {
 	c := &collector{source: source, descs: map[string]*prometheus.Desc{}}
-	if source == nil {
+	if usercode.IsNil(source) {
 		c.invalid = errors.New("runnel: the source of the metrics is nil")
 	}
 	if _, taken := labels["le"]; taken { // the library finds the other clashes

@@ -36,7 +36,7 @@ type ExportOptions struct {
 //
 // [the guide to repairs]: https://github.com/runnelmq/runnel/blob/main/docs/guides/repair.md
 func Export(ctx context.Context, c stream.Client, name string, w io.Writer, o ExportOptions) error {
-	if c == nil || w == nil {
+	if usercode.IsNil(c) || w == nil {
 		return fault.Invalid("the client or the writer is nil")
 	}
 	ctx = usercode.OrBackground(ctx)

@@ -81,7 +81,7 @@ type ImportReport struct {
 //
 // [the guide to repairs]: https://github.com/runnelmq/runnel/blob/main/docs/guides/repair.md
 func Import(ctx context.Context, c stream.Client, name string, r io.Reader, o ImportOptions) (ImportReport, error) {
-	if c == nil || r == nil {
+	if usercode.IsNil(c) || r == nil {
 		return ImportReport{}, fault.Invalid("the client or the reader is nil")
 	}
 	o.Logger = client.LoggerOrDefault(o.Logger).With("processor", name)

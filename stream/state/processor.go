@@ -122,7 +122,7 @@ func New(c stream.Client, config Config) (*Processor, error) {
 }
 
 func withDefaults(c stream.Client, config Config) (processor.Config, error) {
-	if c == nil {
+	if usercode.IsNil(c) {
 		return processor.Config{}, fault.Invalid("the client is nil")
 	}
 	config.Idle = cmp.Or(config.Idle, defaultIdle)

@@ -92,6 +92,7 @@ func withMembers(t testing.TB, eng *stream.Engine, group string, act func() int)
 // sixtieth of that. The failure shows the lag, Admin.Explain's reasons, and what the broker has seen of Kafka clients.
 func WaitCaughtUp(t testing.TB, c stream.Client, group string, topics ...string) {
 	t.Helper()
+	requireClient(t, c)
 	c = history.Unwrap(c)
 	w := groupWatch{c: c, b: history.EngineOf(c), group: group, topics: topics}
 	w.awaitProcessor()

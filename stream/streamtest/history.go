@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -31,6 +32,9 @@ type History struct{ h history.History }
 // may be used as it is, and stream.JobsOf accepts the client that Wrap returns. An engine that is wrapped also reports the records of all
 // calls of Delivery.Finish and Delivery.Save, each call as one transaction.
 func (h *History) Wrap(c stream.Client) stream.Client {
+	if usercode.IsNil(c) {
+		return nil // the function that gets it reports that
+	}
 	if s, ok := c.(*history.Session); ok && s.RecordsInto(&h.h) {
 		return c
 	}
@@ -62,6 +66,9 @@ func (h *History) Check(ctx context.Context, c stream.Client, rules ...Rule) err
 
 // check is Check, and also returns the snapshot that it has read, or nil.
 func (h *History) check(ctx context.Context, c stream.Client, rules []Rule) (*history.Snapshot, error) {
+	if usercode.IsNil(c) {
+		return nil, errNilClient
+	}
 	var inner []history.Rule
 	for _, r := range rules {
 		inner = append(inner, r.rule)

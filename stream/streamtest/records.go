@@ -7,13 +7,24 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/test/history"
 	"github.com/runnelmq/runnel/stream"
 )
 
+var errNilClient = fmt.Errorf("streamtest: %w: the client is nil", stream.ErrInvalidConfig)
+
+func requireClient(t testing.TB, c stream.Client) {
+	t.Helper()
+	if usercode.IsNil(c) {
+		t.Fatalf("%v", errNilClient)
+	}
+}
+
 // CreateTopic creates a topic with this number of partitions and default settings.
 func CreateTopic(t testing.TB, c stream.Client, topic string, partitions int) {
 	t.Helper()
+	requireClient(t, c)
 	ctx, cancel := limitedContext()
 	defer cancel()
 	if err := c.Admin().CreateTopic(ctx, topic, stream.TopicConfig{Partitions: partitions}); err != nil {
@@ -61,6 +72,7 @@ func withValues(values []string) []stream.Record {
 
 func produceEach(t testing.TB, c stream.Client, topic string, rs []stream.Record, f partitionFunc) []stream.Receipt {
 	t.Helper()
+	requireClient(t, c)
 	awaitServices(t, c, topic)
 	ctx, cancel := limitedContext()
 	defer cancel()
@@ -92,6 +104,7 @@ func produceEach(t testing.TB, c stream.Client, topic string, rs []stream.Record
 // is connected, ReadAll first waits until the test's other goroutines are blocked. That takes 30 ms or more in real time.
 func ReadAll(t testing.TB, c stream.Client, topic string) []stream.Record {
 	t.Helper()
+	requireClient(t, c)
 	if seen := witnessOf(c); seen != nil && seen.MayHaveUnreadRecords() {
 		awaitBlocked()
 	}
@@ -106,6 +119,7 @@ func ReadAll(t testing.TB, c stream.Client, topic string) []stream.Record {
 // created. It fails the test after one minute, after 24 hours of virtual time, or as SetWaitLimit says.
 func WaitRecords(t testing.TB, c stream.Client, topic string, n int) (rs []stream.Record) {
 	t.Helper()
+	requireClient(t, c)
 	clues := func() string { return cluesOf(c, "") }
 	err := retryUntilNil(t, fmt.Sprintf("%d records in %q", n, topic), clues, func(context.Context) (err error) {
 		if rs, err = readVisible(history.Unwrap(c), topic); err == nil && len(rs) < n {

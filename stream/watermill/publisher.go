@@ -34,8 +34,11 @@ type Publisher struct {
 	cancel context.CancelCauseFunc
 }
 
-// NewPublisher returns a publisher. Errors: those of stream.Client.NewProducer.
+// NewPublisher returns a publisher. Errors: stream.ErrInvalidConfig; those of stream.Client.NewProducer.
 func NewPublisher(client stream.Client, c PublisherConfig) (*Publisher, error) {
+	if err := checkClient(client); err != nil {
+		return nil, err
+	}
 	if c.Producer.TransactionalID != "" {
 		return nil, fmt.Errorf("%w: a publisher cannot have a TransactionalID", stream.ErrInvalidConfig)
 	}

@@ -49,6 +49,9 @@ type Subscriber struct {
 
 // NewSubscriber returns a subscriber. Errors: stream.ErrInvalidConfig.
 func NewSubscriber(client stream.Client, c SubscriberConfig) (*Subscriber, error) {
+	if err := checkClient(client); err != nil {
+		return nil, err
+	}
 	if cc := c.Consumer; len(cc.Topics) > 0 || cc.Borrow || cc.Reuse || cc.ManualCommit {
 		return nil, fmt.Errorf("%w: a subscriber cannot have Topics, Borrow, Reuse or ManualCommit", stream.ErrInvalidConfig)
 	}

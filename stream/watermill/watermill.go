@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -100,4 +101,11 @@ func checkExists(ctx context.Context, a stream.Admin, topic string) error {
 		return stream.ErrUnknownTopic
 	}
 	return err
+}
+
+func checkClient(client stream.Client) error {
+	if v := reflect.ValueOf(client); !v.IsValid() || (v.Kind() == reflect.Pointer && v.IsNil()) {
+		return fmt.Errorf("%w: the client is nil", stream.ErrInvalidConfig)
+	}
+	return nil
 }

@@ -151,6 +151,15 @@ func TestPublish(t *testing.T) {
 }
 
 // An idle subscription ends with the engine, and a closed subscriber starts no more.
+func TestNilClient(t *testing.T) {
+	for _, c := range []stream.Client{nil, (*stream.Engine)(nil)} {
+		_, err := watermill.NewPublisher(c, watermill.PublisherConfig{})
+		kit.Is(t, err, stream.ErrInvalidConfig)
+		_, err = watermill.NewSubscriber(c, watermill.SubscriberConfig{})
+		kit.Is(t, err, stream.ErrInvalidConfig)
+	}
+}
+
 func TestClosed(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		s := subscriber(t, eng, inGroup("g"))

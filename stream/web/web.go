@@ -36,6 +36,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/tool/pages"
 	"github.com/runnelmq/runnel/stream"
@@ -115,6 +116,11 @@ func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler
 // Viewing a queue on Kafka that has no keeper costs as much as it does through a cluster.Monitor. A change makes the client the queue's
 // keeper for a minute, as any call of stream.Jobs does.
 func ClientHandler(client stream.Client, o *Options) http.Handler {
+	if usercode.IsNil(client) {
+		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, stream.ErrInvalidConfig.Error()+": the client is nil", http.StatusInternalServerError)
+		})
+	}
 	if o == nil {
 		o = &Options{}
 	}

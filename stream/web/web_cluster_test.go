@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -63,4 +64,11 @@ func TestClientHandlerOfAWrappedEngine(t *testing.T) {
 	streamtest.CreateTopic(t, eng, "t", 1)
 	streamtest.Produce(t, eng, "t", "coffee")
 	shows(t, get(t, localPage(wrapped{eng}, nil), query("topic", "t")), "coffee")
+}
+
+func TestHandlerOfANilEngine(t *testing.T) {
+	page := httptest.NewRecorder()
+	web.Handler(nil, nil).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/", nil))
+	kit.Eq(t, "status", page.Code, http.StatusInternalServerError)
+	kit.Contains(t, page.Body.String(), "the client is nil")
 }
