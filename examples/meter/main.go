@@ -110,7 +110,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 
 func connect(ctx context.Context, o options) (stream.Client, error) {
 	if o.kafka != "" {
-		return cluster.Connect(ctx, strings.Split(o.kafka, ","), &cluster.Options{FullQueues: true})
+		return cluster.Connect(ctx, strings.Split(o.kafka, ","), nil)
 	}
 	return stream.Open(filepath.Join(o.dir, "log"), &stream.Options{ReadOnly: o.isReport})
 }

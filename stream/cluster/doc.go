@@ -12,19 +12,19 @@
 //     record.
 //   - EnsureTopic and SetOffsets are not atomic. Repeat them after an error.
 //   - A call that needs a broker can take up to Options.RequestTimeout for each request that it sends. That includes polls.
-//   - A queue is a Kafka share group. A job's backoff ends early if the process stops. While a job waits out its backoff, the
-//     broker delivers at most 2000 further offsets of the job's partition. Every delivery uses an attempt. MaxAttempts must be from
+//   - A queue of NewQueue is a Kafka share group. A job's backoff ends early if the process stops. While a job waits out its backoff,
+//     the broker delivers at most 2000 further offsets of the job's partition. Every delivery uses an attempt. MaxAttempts must be from
 //     2 to 10, and Lease from 15 s to 60 s.
 //   - The Visibility Durable returns ErrUnsupported.
 //
-// Options.FullQueues removes these limits of queues; see [the guide to clusters].
+// A queue with a keeper does not have these limits; see [the guide to clusters].
 //
 // # Terms
 //
 //   - A Runnel server, or "a Runnel", is an engine that serves Kafka's protocol through package wire, as "runnel serve" does.
 //   - An instance is one running copy of your program.
-//   - A queue with a keeper is one that a client opens with Options.FullQueues, or with job.Open on a Runnel server. It has all the
-//     features of an engine's queue, such as ids, due times, keys and workflows.
+//   - A queue with a keeper has all the features of an engine's queue, such as ids, due times, keys and workflows. job.Open takes one,
+//     and so does NewQueue on a Runnel server or with Options.FullQueues. Options.ShareGroups asks for a share group instead.
 //   - The keeper is the process that runs such a queue for workers in other processes. It is the Runnel server or, on Kafka, the
 //     instance that the queue's instances have elected.
 //
@@ -212,8 +212,8 @@
 //     count as Ready, and Dead is 0. Oldest can miss a job that another client has leased.
 //   - SetOffsets, ResetOffsets and DeleteOffsets fail while the queue is open, even for topics that it is not open on. After a
 //     crash, the queue counts as open for 45 s.
-//   - On a Runnel server, only NewQueue opens a share group, and it refuses the same settings as on Kafka. But the server's engine
-//     runs the queue, so the due times, ids and PerKey of its other workers apply, and no job blocks a partition. NewQueue
+//   - On a Runnel server, only Options.ShareGroups opens one, and it refuses the same settings as on Kafka. But the server's
+//     engine runs the queue, so the due times, ids and PerKey of its other workers apply, and no job blocks a partition. NewQueue
 //     overwrites the queue's MaxAttempts, Lease and DeadLetter.
 //
 // # Edge cases of Admin

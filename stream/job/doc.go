@@ -34,7 +34,7 @@
 // # The keeper
 //
 // The keeper is the process that runs a queue for workers in other processes: the Runnel server, or on Kafka the elected instance.
-// Ids, due times, keys and workflows need a queue with a keeper, so on Kafka set cluster.Options.FullQueues.
+// Ids, due times, keys and workflows need a queue with a keeper. [Open] takes one, and says when the queue is a share group instead.
 //
 // # What is stored
 //

@@ -50,7 +50,7 @@ func main() {
 // open is the only function that knows the size of the service.
 func open(ctx context.Context, dir, remote, servers string) (stream.Client, error) {
 	if servers != "" {
-		return cluster.Connect(ctx, strings.Split(servers, ","), &cluster.Options{FullQueues: true})
+		return cluster.Connect(ctx, strings.Split(servers, ","), nil)
 	}
 	o := &stream.Options{}
 	if remote != "" {

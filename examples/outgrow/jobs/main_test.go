@@ -19,7 +19,7 @@ import (
 func TestBothBackends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := streamtest.Kafka(t)
-		worker, err := cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial, FullQueues: true})
+		worker, err := cluster.Connect(t.Context(), []string{server.Addr}, &cluster.Options{Dial: server.Dial})
 		if err != nil {
 			t.Fatal(err)
 		}
