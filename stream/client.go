@@ -11,8 +11,8 @@ import (
 )
 
 // Client is the interface that an *Engine in this process and a connection to a cluster have in common. A few guarantees are
-// weaker, stronger or different on a cluster: see [the differences on a cluster]. In this package's doc comments, FullQueues
-// means cluster.Options.FullQueues, the option that gives queues on a cluster all the features of an engine's queues.
+// weaker, stronger or different on a cluster: see [the differences on a cluster]. There a queue either has a keeper, and all the features
+// of an engine's queue, or is one of Kafka's share groups; see cluster.Options.FullQueues.
 //
 // In all calls of a client and of the values that it returns, a nil context counts as context.Background.
 //
@@ -23,9 +23,8 @@ type Client interface {
 	// NewConsumer returns a consumer. Consumers with the same Group share the partitions of what they subscribe to.
 	// A cluster refuses Visibility Durable (ErrUnsupported), and a SessionTimeout outside its range (ErrInvalidConfig).
 	NewConsumer(ctx context.Context, c ConsumerConfig) (Consumer, error)
-	// NewQueue returns a queue. Queues with the same Group share the records of their topics, record by record. Without
-	// FullQueues, a cluster returns ErrUnsupported if it has no share groups, and ErrInvalidConfig for settings beyond the limits
-	// of its share groups.
+	// NewQueue returns a queue. Queues with the same Group share the records of their topics, record by record. For a share group, a cluster
+	// returns ErrUnsupported if it has none, and ErrInvalidConfig for settings beyond their limits.
 	NewQueue(ctx context.Context, c QueueConfig) (Queue, error)
 	// Process runs an exactly-once consume-transform-produce loop; see Engine.Process.
 	Process(ctx context.Context, c ProcessConfig, fn func(ctx context.Context, tx Txn, rs []Record) error) error
@@ -267,7 +266,7 @@ type Admin interface {
 	// DeleteGroup removes a group without members, and its offsets, durably. Errors: ErrUnknownGroup, ErrGroupNotEmpty.
 	// It also removes a queue that is not open, with the state of all its records.
 	//
-	// If a worker of cluster.Options.FullQueues holds a job but is not connected, the call waits until the worker is back or its
+	// If a worker in another process holds a job but is not connected, the call waits until the worker is back or its
 	// lease has ended. SetOffsets, ResetOffsets and DeleteOffsets wait in the same way. On Kafka, those three calls wait, but
 	// DeleteGroup does not.
 	DeleteGroup(ctx context.Context, group string) error

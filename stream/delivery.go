@@ -17,15 +17,15 @@ import (
 // Delivery is one attempt at a record. Its bytes belong to the caller. Changing its fields does not change which record
 // its methods, or Accept, Release and Reject, apply to.
 //
-// Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported on a cluster
-// without FullQueues. Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record has left the log,
-// and an error that matches both ErrLeaseLost and ErrJobCancelled for a job that has been cancelled.
+// Its methods are safe for concurrent use. They return ErrLeaseLost once the attempt has ended, and ErrUnsupported in a share group.
+// Finish and Save also return ErrLeaseLost for a job that has been replaced or whose record has left the log, and an error that matches
+// both ErrLeaseLost and ErrJobCancelled for a job that has been cancelled.
 type Delivery struct {
 	Record
 	ID       string    // the job's id, or ""; see JobID
 	Attempt  int       // the number of this attempt, from 1; it is stored durably before the delivery
 	Deadline time.Time // end of the lease
-	Snoozed  bool      // a handler has returned Snooze for this job before; always false on a cluster without FullQueues
+	Snoozed  bool      // a handler has returned Snooze for this job before; always false in a share group
 
 	// NextTrace, if not nil, holds the headers traceparent and tracestate for the records that Finish and Save produce. By
 	// default those records get the job's own trace headers. An interceptor sets it before the handler runs.
@@ -176,7 +176,7 @@ func (d *Delivery) Child(name string) (child ChildJob, ok bool, err error) {
 }
 
 // Now returns the time according to Options.WallClock, which is the clock that NotBefore and Suspend use. A worker in another process
-// gets an estimate, which may be ahead of that clock but is never behind it. On a cluster without FullQueues, Now returns time.Now.
+// gets an estimate, which may be ahead of that clock but is never behind it. In a share group, Now returns time.Now.
 func (d *Delivery) Now() time.Time {
 	if d.attempt() == nil {
 		return time.Now()
@@ -191,8 +191,8 @@ func (d *Delivery) Now() time.Time {
 // be wrapped.
 //
 // The job is scheduled meanwhile, and the attempt does not count. Unlike Snooze, Suspend gives up the job's slot (see
-// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. On a cluster without
-// FullQueues Suspend acts as a Snooze, which lasts a minute if until is zero.
+// QueueConfig.PerKey), so a parent and its child can have the same key. IsSnooze reports true for the error. In a share group Suspend
+// acts as a Snooze, which lasts a minute if until is zero.
 func Suspend(until time.Time) error {
 	delay := time.Minute
 	if !until.IsZero() {
@@ -218,7 +218,7 @@ func Suspend(until time.Time) error {
 // time of the first job that was replaced. Once that time has passed, a new record takes the old job's place in the queue. If the old job
 // is in work by then, its success counts, and the new job starts after that attempt.
 //
-// A cluster without FullQueues refuses the record with ErrUnsupported.
+// Without a keeper, a cluster refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {
 	millis := max(limit, 0).Milliseconds()
 	if limit%time.Millisecond > 0 {
@@ -234,6 +234,6 @@ func Replace(limit time.Duration) Header {
 // the parent, with one exception: a parent that dies and is run again sees which of its dead children have succeeded since.
 // Jobs.Cancel leaves the children of a job running, while Jobs.CancelTree cancels them too.
 //
-// The header has no effect on a record that is produced in any other way. A cluster without FullQueues refuses the record with
+// The header has no effect on a record that is produced in any other way. Without a keeper, a cluster refuses the record with
 // ErrUnsupported.
 func Child(name string) Header { return Header{Key: kafka.HeaderChild, Value: []byte(name)} }

@@ -41,7 +41,7 @@ const (
 const MaxJobID = 255
 
 // NotBefore returns a header that delays a job: a queue does not start it before t, according to Options.WallClock. t is rounded
-// up to a millisecond. Any time is valid. A cluster without FullQueues refuses the record with ErrUnsupported.
+// up to a millisecond. Any time is valid. Without a keeper, a cluster refuses the record with ErrUnsupported.
 func NotBefore(t time.Time) Header {
 	return Header{Key: HeaderDue, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
@@ -52,7 +52,7 @@ func NotBefore(t time.Time) Header {
 // A job that is dead at its deadline stays dead, and is cancelled if you try to run it again. The queue logs each expiry. A next round
 // (see Delivery.Finish) does not inherit the deadline, so give its record a header of its own.
 //
-// A cluster without FullQueues refuses the record with ErrUnsupported.
+// Without a keeper, a cluster refuses the record with ErrUnsupported.
 func NotAfter(t time.Time) Header {
 	return Header{Key: HeaderDeadline, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
@@ -70,7 +70,7 @@ func NotAfter(t time.Time) Header {
 // failed when the first job ends. It can also happen if the program crashes just after the arrival, and starts again
 // after the window.
 //
-// A cluster without FullQueues refuses the record with ErrUnsupported.
+// Without a keeper, a cluster refuses the record with ErrUnsupported.
 func JobID(id string) Header { return Header{Key: HeaderJobID, Value: []byte(id)} }
 
 var (

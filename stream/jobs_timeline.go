@@ -135,7 +135,7 @@ func (j *Jobs) Timeline(ctx context.Context, job Job) iter.Seq2[JobEvent, error]
 // Other errors:
 //
 //   - ErrUnknownJob: the job is finished, or has been dead for KeepDead; or its topic was deleted. Enqueue a new job.
-//   - ErrUnsupported: the client is connected to a cluster without FullQueues. Set FullQueues.
+//   - ErrUnsupported: the queue is a share group, or the client uses no keeper; see JobsOf.
 //   - ErrReadOnly: the engine is read-only. Open it for writing.
 func (j *Jobs) Rewind(ctx context.Context, job Job, step string) error {
 	return j.repair(ctx, &job, operator.Rewind, step)

@@ -236,7 +236,7 @@ type TopicConfig struct {
 	// DeleteFinished removes the records that every queue of the topic has finished and every group has committed
 	// (runnel.delete.finished). A group counts while it subscribes to the topic or has an offset in it. Open and dead
 	// jobs stay, with their offsets. Without a queue or group, nothing is removed. Retention and compaction still apply,
-	// and wait for no reader. On a compacted topic, even a key's last value is removed. A cluster without FullQueues
+	// and wait for no reader. On a compacted topic, even a key's last value is removed. A cluster's client that uses no keeper
 	// returns ErrUnsupported.
 	//
 	// Full segments at the start of the log are deleted once all their records are finished. A later segment is rewritten, at

@@ -67,7 +67,7 @@ type Queue interface {
 	Run(ctx context.Context, fn func(ctx context.Context, d *Delivery) error) error
 	// Receive blocks until there is a record or ctx ends, and returns up to max deliveries. max below 1 means 500, and max is
 	// capped at 10000. Call Accept, Release or Reject for each within QueueConfig.Lease. Errors: ErrClosed; ctx's, together with
-	// any error that keeps records from being delivered. With FullQueues it waits while the server is unreachable, as Run does,
+	// any error that keeps records from being delivered. With a keeper it waits while the server is unreachable, as Run does,
 	// and returns ErrUnknownGroup if the server comes back without the queue.
 	Receive(ctx context.Context, max int) ([]*Delivery, error)
 	// Accept finishes the records.

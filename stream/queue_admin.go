@@ -33,8 +33,8 @@ type QueueInfo struct {
 	KeepDead    time.Duration
 	// Paused is set between Jobs.Pause and Jobs.Resume.
 	Paused bool
-	// Clients are the Kafka clients that work on the queue through stream/wire, and the workers with FullQueues, by MemberID. A
-	// cluster without FullQueues lists none.
+	// Clients are the Kafka clients that work on the queue through stream/wire, and the workers of a keeper, by MemberID. A share group
+	// lists none.
 	Clients []QueueClient
 	// KeepFinished, KeepValues and RatePerKey are settings too, like MaxAttempts and the fields after it.
 	KeepFinished time.Duration

@@ -24,7 +24,7 @@ import (
 //   - KeepValues and HoldLateUndos if any value sets them, and the newest DeadLetter that is set.
 //
 // The settings of a Queue stop counting when it is closed. DedupWindow, KeepDead and KeepFinished shorten only ten minutes later, even
-// across a restart. On Kafka without FullQueues, the last NewQueue decides alone.
+// across a restart. In a share group, the last NewQueue decides alone.
 //
 // The other settings apply only to the Queue value that NewQueue returns. As an exception, those Kafka clients also get the
 // Backoff and the MaxRunTime of the last NewQueue, even after its Queue has been closed.
@@ -60,7 +60,7 @@ type QueueConfig struct {
 	// copy, and its reason says so. The topic must not be among the Topics of any open Queue value of this name.
 	DeadLetter string
 	// Lease is how long a delivery of Receive stays with its caller (share.record.lock.duration.ms). The default is 30 s. When
-	// the lease runs out, the attempt has failed, and the record is available again at once. With cluster.Options.FullQueues,
+	// the lease runs out, the attempt has failed, and the record is available again at once. With a keeper,
 	// Lease is also how long a handler of Run keeps its job without contact with the server.
 	Lease time.Duration
 	// MaxRunTime is how long a handler of Run may take before its context ends. The default is 1 h. A handler that keeps running

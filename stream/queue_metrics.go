@@ -49,8 +49,8 @@ type QueueMetrics struct {
 	OldestReady time.Duration
 	// Replaced counts jobs that were replaced by later records with their ids, and Suspended attempts that ended with Suspend.
 	Replaced, Suspended int64
-	// Refused counts the records that have failed at one of the queue's bounds, and each retry of a Kafka client. A client with FullQueues
-	// reports its refusals with its next record. Blocked is the number of calls that wait for room now, in the process of an engine.
+	// Refused counts the records that have failed at one of the queue's bounds, and each retry of a Kafka client. A client that uses the
+	// keeper reports its refusals with its next record. Blocked is the number of calls that wait for room now, in the process of an engine.
 	Refused int64
 	Blocked int
 }

@@ -19,13 +19,13 @@ func Reject(err error) error { return kafka.Reject(usercode.SafeError(err)) }
 // Snooze returns an error that a handler of Queue.Run can return to postpone its job. The job is delivered again after d, and the
 // attempt does not count. The job keeps its slot (see QueueConfig.PerKey). The error may be wrapped.
 //
-// On a cluster without FullQueues the attempt counts, so a job that snoozes in its last attempt is dead. See also RetryAfter.
+// In a share group the attempt counts, so a job that snoozes in its last attempt is dead. See also RetryAfter.
 func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }
 
 // RetryAfter returns an error that a handler of Queue.Run can return to fail its attempt and retry after d instead of the
 // backoff. The error has the text of err, matches err in errors.Is, and may be wrapped. err may be nil.
 //
-// On a cluster without FullQueues the client keeps the job locked for d. The delay ends early if the queue closes or
+// In a share group the client keeps the job locked for d. The delay ends early if the queue closes or
 // loses its connection.
 func RetryAfter(d time.Duration, err error) error {
 	return &kafka.Delayed{Delay: d, Err: usercode.SafeError(err)}

@@ -28,7 +28,7 @@ import (
 //   - A program with an embedded engine, or the keeper, reports all metrics. On Kafka, the counters restart when another instance
 //     becomes the keeper.
 //   - A monitor reports the gauges.
-//   - Any other instance that has opened the queue with FullQueues reports the gauges, except runnel_queue_oldest_ready_seconds.
+//   - Any other instance that has opened the queue with a keeper reports the gauges, except runnel_queue_oldest_ready_seconds.
 //   - A monitor of a plain Kafka share group reports runnel_queue_ready_records, which then counts all unfinished jobs,
 //     runnel_queue_oldest_seconds and runnel_queue_clients.
 //   - A member of a plain share group reports the same three gauges, and the metrics of the member's own attempts.
@@ -40,8 +40,8 @@ type Monitor struct {
 }
 
 // NewMonitor returns a monitor of the named queues. Without names, it monitors all queues that the client may see. client must come
-// from Connect, and may be wrapped. If the client does not have Options.FullQueues, the monitor sees only share groups. A monitor
-// does not need to be closed.
+// from Connect, and may be wrapped. Unless the client has Options.FullQueues, or has opened a queue with a keeper, the monitor sees only
+// share groups. A monitor does not need to be closed.
 func NewMonitor(client stream.Client, queues ...string) *Monitor {
 	m := &Monitor{queues: slices.Clone(queues)}
 	if !usercode.IsNil(client) {

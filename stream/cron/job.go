@@ -34,7 +34,8 @@ type Job struct {
 	Headers []stream.Header
 	// SkipIfOpen skips a tick while the job's last record is open, that is neither finished nor dead, in any queue that
 	// has been opened on Topic. QueueConfig.DedupWindow does not matter. Each record gets a stream.JobID of its own for
-	// this, so Headers must not have one. On a cluster without FullQueues it is ErrUnsupported.
+	// this, so Headers must not have one. On a cluster it is ErrUnsupported, unless the client has opened the queue with a keeper first, or
+	// has cluster.Options.FullQueues.
 	SkipIfOpen bool
 	// MaxLateness skips a tick that cannot be enqueued within this time, counted in whole seconds; 0: no limit. It does
 	// not limit how long the record then waits in a queue.

@@ -13,7 +13,7 @@ import (
 
 // probe finds the backend behind a client, however that is wrapped.
 type probe struct {
-	found atomic.Pointer[backend.Finder] // nil until a producer has been opened, and on a cluster without FullQueues
+	found atomic.Pointer[backend.Finder] // nil until a producer has been opened, and for a cluster's client that uses no keeper
 }
 
 // newProducer opens a producer, and notes which backend has answered.

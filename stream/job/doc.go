@@ -20,7 +20,7 @@
 //   - If the job has to wait, it uses neither a worker nor an attempt. That happens in a call such as Sleep or Await, between two
 //     attempts of a step, when its queue is stopping, and when the attempt's time has run out on a full disk.
 //   - If another attempt would only repeat the work, the job is dead at once. That happens for a value that is too large or has no JSON
-//     form, for a bad name, and on a cluster without FullQueues, which keeps no notes.
+//     form, for a bad name, and in a share group, which keeps no notes.
 //   - Otherwise the attempt has failed, as after ErrWrongType or a storage error.
 //
 // A dead job keeps its notes, so stream.Jobs.RunNow resumes it where it stopped. [Abort] ends a job for good instead, with its children
@@ -71,8 +71,8 @@ var (
 	// ErrNoSignal: the timeout of Await or Receive has passed.
 	ErrNoSignal = errors.New("no signal has come")
 	// ErrUnknownKind fails the attempt of a job that has been due for an hour in which no running worker handled its kind. The job is
-	// then retried like any other. The hour starts again if the queue has no worker at all, or gets a new keeper. On a cluster without
-	// FullQueues the job does not wait.
+	// then retried like any other. The hour starts again if the queue has no worker at all, or gets a new keeper. In a share group the job
+	// does not wait.
 	ErrUnknownKind = errors.New("unknown kind of job")
 	// ErrWrongType: a stored step, result, signal, message or progress does not fit the type that was asked for. That includes a stored
 	// field that is not zero and that the type lacks; see Try. json.RawMessage fits every value, and struct{} every result.

@@ -25,7 +25,7 @@ type Kind[A any] struct {
 	// the job's id is its key, so that a job and the one that replaces it stay in order.
 	Key func(args A) string
 	// MaxAttempts replaces QueueConfig.MaxAttempts; 0: the queue's value. For attempts that end in a crash, the lower of the two limits
-	// applies; see QueueConfig.MaxAttempts. On a cluster without FullQueues, MaxAttempts cannot exceed the queue's.
+	// applies; see QueueConfig.MaxAttempts. In a share group, MaxAttempts cannot exceed the queue's.
 	MaxAttempts int
 	// Timeout is how long an attempt may take before its context ends; 0: QueueConfig.MaxRunTime, which it must not exceed.
 	Timeout time.Duration

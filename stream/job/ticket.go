@@ -19,8 +19,8 @@ type Ticket struct {
 // Wait returns nil once the job has durably succeeded. If the job is replaced, Wait waits for the replacement. It does not poll, and the
 // end of ctx does not cancel the job. In a handler, use All instead; see stream.Jobs.Wait.
 //
-// Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported on a
-// cluster without FullQueues; ctx's.
+// Errors: ErrDead; stream.ErrJobCancelled; stream.ErrUnknownJob if the job has left the history; stream.ErrUnsupported in a share group;
+// ctx's.
 func (t Ticket) Wait(ctx context.Context) error {
 	_, err := Result[struct{}](ctx, t)
 	return err

@@ -84,5 +84,5 @@ func (a *attempt) takeTokens() []string {
 
 // Abort returns the error with which a handler, or the function of a step, cancels its own job as stream.Jobs.CancelTree does: the
 // descendants are cancelled, and the undos run. The parent and the callers of Wait get stream.ErrJobCancelled with the text of the
-// reason. The error may be wrapped further. On a cluster without FullQueues it is stream.Reject.
+// reason. The error may be wrapped further. In a share group it is stream.Reject.
 func Abort(reason error) error { return kafka.Abort(usercode.SafeError(reason)) }

@@ -121,7 +121,7 @@ func Result[R any](ctx context.Context, t Ticket) (R, error) {
 // first, and later 4 times a second.
 //
 // Errors: ErrOtherEngine; ErrRowFailed; stream.ErrUnknownJob if the transaction has not committed, or the job has left the history;
-// stream.ErrUnsupported on a cluster without FullQueues; stream.ErrInvalidConfig; those of the database; ctx's. If only a standby of
+// stream.ErrUnsupported in a share group; stream.ErrInvalidConfig; those of the database; ctx's. If only a standby of
 // PostgreSQL answers, the row of a ticket that is less than an hour old gets Config.StatementTimeout to arrive there.
 func (t Ticket) Job(ctx context.Context) (job.Ticket, error) {
 	ctx = usercode.OrBackground(ctx)

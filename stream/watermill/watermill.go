@@ -4,7 +4,7 @@
 // A message's payload is the record's value, and its UUID and metadata are headers. That is the layout of watermill-kafka's default
 // marshaler. A delivered message has no metadata that begins with "runnel.", so a handler can copy its metadata to new messages without
 // making them the same job. RecordOf returns all headers. To give a job an id or a due time, publish it with the metadata runnel.id or
-// runnel.due. A cluster without FullQueues refuses such a message. On a cluster, a publisher needs the rights of a producer, and a
+// runnel.due. Without a keeper, a cluster refuses such a message. On a cluster, a publisher needs the rights of a producer, and a
 // subscriber the rights of a consumer.
 //
 // See [the guide to Watermill].

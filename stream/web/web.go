@@ -110,8 +110,8 @@ func Handler(eng *stream.Engine, o *Options) http.Handler { return ClientHandler
 //
 // For a cluster, the page shows the schedules, and all queues that the client may see, with their workers, jobs and keepers. A keeper is
 // the process that runs a queue for workers in other processes. The page has no screens for topics and consumer groups. For a share group
-// it shows only the backlog, and without cluster.Options.FullQueues it sees no other queues. An open page refreshes at least every ten
-// seconds. It also shows each processor, and with Options.ShowState its keys and values.
+// it shows only the backlog, and it sees other queues only if the client has opened one with a keeper, or has cluster.Options.FullQueues.
+// An open page refreshes at least every ten seconds. It also shows each processor, and with Options.ShowState its keys and values.
 //
 // Viewing a queue on Kafka that has no keeper costs as much as it does through a cluster.Monitor. A change makes the client the queue's
 // keeper for a minute, as any call of stream.Jobs does.

@@ -55,12 +55,12 @@ type Options struct {
 	MaxRequestBytes int
 	// RequestMemory limits the total bytes of all large requests in progress (queued.max.request.bytes). Further large requests
 	// wait. Three more budgets each have the same size: one for decoded requests, one for records that are copied for fetches, and
-	// one for the calls of clients with cluster.Options.FullQueues. Default: 256 MiB, or MaxRequestBytes if that is more.
+	// one for the calls of clients that use the server as their keeper. Default: 256 MiB, or MaxRequestBytes if that is more.
 	//
-	// Requests up to 16 KiB need no budget. A call of a worker with FullQueues takes about 10 KiB while it is in flight, and its
+	// Requests up to 16 KiB need no budget. A call of such a client takes about 10 KiB while it is in flight, and its
 	// large requests and replies use the budgets of requests and of fetches. An idle server reserves none of this memory.
 	//
-	// When a budget runs low, large requests wait and responses get smaller. If a call of a worker with FullQueues does not fit into
+	// When a budget runs low, large requests wait and responses get smaller. If a call of such a client does not fit into
 	// a budget, the worker repeats the call.
 	//
 	// Requests that are held at a topic's or a queue's bound have a further budget, of a quarter of this size. One that does not fit is

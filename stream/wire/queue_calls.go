@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 )
 
-// queueCalls serves a connection of cluster.Options.FullQueues. Each call has a goroutine, and one more writes the responses
+// queueCalls serves a client that uses the server as its keeper. Each call has a goroutine, and one more writes the responses
 // in the order in which the calls end.
 type queueCalls struct {
 	*conn

@@ -12,7 +12,7 @@ import (
 
 // backendClient is what the operations on queues, jobs and schedules work on: an engine, or a client of a cluster.
 type backendClient struct {
-	internals.Backend // nil for a cluster without FullQueues
+	internals.Backend // nil for a cluster's client that uses no keeper
 	client            stream.Client
 	cluster           internals.Cluster // nil for an engine
 
