@@ -62,6 +62,7 @@ type field struct {
 	loss  error // says why a field is dropped, and what to do about it
 
 	isNamedByTag, omitsZero bool
+	omitsEmpty              bool
 	isBehindPointer         bool // to an embedded struct
 }
 
@@ -219,6 +220,7 @@ func (f field) child(declared reflect.StructField) field {
 		index:           slices.Concat(f.index, declared.Index),
 		isNamedByTag:    name != "",
 		omitsZero:       slices.Contains(strings.Split(options, ","), "omitzero"),
+		omitsEmpty:      slices.Contains(strings.Split(options, ","), "omitempty") && declared.Type.Kind() != reflect.Struct,
 		isBehindPointer: f.isBehindPointer || f.of.Kind() == reflect.Pointer,
 	}
 }
