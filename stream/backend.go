@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -83,10 +84,13 @@ func (in engineIntake) ReadReplacements(ctx context.Context) error {
 	return in.queue.Intake.ReadReplacements(ctx)
 }
 
-func (in engineIntake) Announce(ctx context.Context, id string, record ledger.Place) {
-	if err := in.queue.Intake.Announce(ctx, id, record); err != nil {
-		in.engine.o.Logger.Warn(client.WarnUnannounced, "queue", in.queue.Name(), "id", id, "error", err)
+func (in engineIntake) Announce(ctx context.Context, id string, record ledger.Place, kinds []string) error {
+	err := in.queue.Intake.Announce(ctx, id, record, kinds)
+	if err == nil || errors.Is(err, ErrInvalidRecord) {
+		return err
 	}
+	in.engine.o.Logger.Warn(client.WarnUnannounced, "queue", in.queue.Name(), "id", id, "error", err)
+	return nil
 }
 
 func (a admin) WallClock() time.Time { return time.UnixMilli(a.e.b.NowMillis()) }

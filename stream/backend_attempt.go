@@ -7,6 +7,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
@@ -68,7 +69,7 @@ func (a *engineAttempt) finish(ctx context.Context, result []byte, records []Rec
 }
 
 // prepareNextRounds adds the header Replace to each record that is a next round of the job, so that the record can take over the
-// job's id. It returns the indexes of those records.
+// job's id. A record of another kind also gets the job's kind as a former name. It returns the indexes of those records.
 func (a *engineAttempt) prepareNextRounds(records []Record) (indexes []int) {
 	for i := range records {
 		r := &records[i]
@@ -76,6 +77,9 @@ func (a *engineAttempt) prepareNextRounds(records []Record) (indexes []int) {
 			continue
 		}
 		indexes = append(indexes, i)
+		if kinds := identity.KindsOf(r.Headers); kinds != nil {
+			r.Headers = append(r.Headers, identity.Kinds(a.lease.Kinds()).HandOver(kinds)...)
+		}
 		if !r.hasHeader(HeaderReplace) {
 			r.Headers = append(r.Headers, Replace(0))
 		}

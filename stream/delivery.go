@@ -92,8 +92,8 @@ func (d *Delivery) check(ctx context.Context) error {
 // record gets a token that derives from the job's, in the header runnel.outbox; see Token.
 //
 // A record that goes to a topic of this queue and has the job's own id is the job's next round. Finish gives it the header
-// Replace, so that DedupWindow does not drop it as a duplicate. If another record replaces the job meanwhile, the next round does not
-// run.
+// Replace, so that DedupWindow does not drop it as a duplicate. If it has another kind, a repeat of either kind is its duplicate. If
+// another record replaces the job meanwhile, the next round does not run.
 //
 // After ErrOutcomeUnknown, do not repeat the call: return the error, and the queue finds out whether the job has to run again.
 // After any other error nothing has happened, and the attempt continues. Errors: ErrRecordTooLarge; those of Sender.ProduceSync;
@@ -211,12 +211,12 @@ func Suspend(until time.Time) error {
 // Once Jobs.Enqueue has returned, no earlier record with the id starts, in any topic. If you use a plain producer, give all records
 // of an id the same key, since order is kept only within a partition.
 //
-// If the old job is in work, its handler continues, and what it returns is ignored. If both jobs have the same key and PerKey is
-// 1, they do not overlap.
+// If the old job is in work, its handler continues, and what it returns is ignored. The new job starts when that handler has returned or
+// lost its lease, and waits for that in the state JobRetrying. After Receive, the acknowledgement counts as the return.
 //
 // A limit above 0 keeps a steady stream of replacements from postponing the job for ever. The job is then due at most limit after the due
 // time of the first job that was replaced. Once that time has passed, a new record takes the old job's place in the queue. If the old job
-// is in work by then, its success counts, and the new job starts after that attempt.
+// is in work by then, its success counts.
 //
 // Without a keeper, a cluster refuses the record with ErrUnsupported.
 func Replace(limit time.Duration) Header {

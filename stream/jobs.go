@@ -47,7 +47,8 @@ func NotBefore(t time.Time) Header {
 }
 
 // NotAfter returns a header that gives a job a deadline. If the job is still open at t, according to Options.WallClock, the queue
-// cancels it as Jobs.CancelTree does. The job never starts from t on. t is rounded up to a millisecond.
+// cancels it as Jobs.CancelTree does. The job never starts from t on. t is rounded up to a millisecond. It is also the deadline of the
+// handler's context, which then ends with the cause ErrJobCancelled.
 //
 // A job that is dead at its deadline stays dead, and is cancelled if you try to run it again. The queue logs each expiry. A next round
 // (see Delivery.Finish) does not inherit the deadline, so give its record a header of its own.
@@ -57,6 +58,20 @@ func NotAfter(t time.Time) Header {
 	return Header{Key: HeaderDeadline, Value: kafka.FormatDue(kafka.MillisUp(t))}
 }
 
+// NotAfter returns the deadline of a delivery's job by the clock of package time, or zero. It is never before the queue's own deadline.
+func (*deliveryInside) NotAfter(d *Delivery) time.Time {
+	text, ok := d.header(HeaderDeadline)
+	if !ok {
+		return time.Time{}
+	}
+	millis, err := kafka.ParseDue(string(text), d.Timestamp.UnixMilli())
+	if err != nil { // an operator has revived the job
+		return time.Time{}
+	}
+	reached, _ := d.attempt().Now()
+	return time.Now().Add(kafka.Elapsed(reached.UnixMilli(), millis))
+}
+
 // JobID returns the header that gives a job an id of up to 255 bytes; "" means no id. The methods of Jobs find the job by its id,
 // and the queue drops duplicates.
 //
@@ -64,7 +79,11 @@ func NotAfter(t time.Time) Header {
 // finished nor dead, and for QueueConfig.DedupWindow after the job is accepted. A dead or cancelled job does not block
 // its id. A record is a duplicate if its id was blocked when the record was stored or its transaction committed,
 // however late the queue reads it. A duplicate is finished without running. If several unread records in different
-// partitions have the same id, any one of them may become the job.
+// partitions have the same id, any one of them may become the job. A crash can make a record unread again, so give
+// the records of an id one key if the first must win.
+//
+// A record is never the duplicate or the replacement of a job with another HeaderKind. Jobs.Enqueue refuses it, and if it was produced
+// in another way, it is dead. A next round may have any kind; see Delivery.Finish.
 //
 // A duplicate may run if the queue has lost the time of its arrival. That happens if the duplicate's partition has
 // failed when the first job ends. It can also happen if the program crashes just after the arrival, and starts again
@@ -357,8 +376,8 @@ func (j *Jobs) List(ctx context.Context, f JobFilter) iter.Seq2[Job, error] {
 }
 
 // Cancel durably finishes the selected jobs, and returns their number, even with an error. It also finishes dead jobs, so use it
-// to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo. Cancel skips open
-// undos and their descendants, unless the filter has a Kind or an Offset. So it is safe to repeat.
+// to dismiss them. A cancelled job's id is free at once. Its children keep running, and its undos run; see job.Undo. Cancel skips
+// undos and their descendants, unless the filter has a Kind, an Offset, or the error of a held undo. So it is safe to repeat.
 //
 // If a selected job is in work, its handler's context ends with the cause ErrJobCancelled, and what the handler returns is
 // ignored. Until the handler returns, the job keeps its slot (see QueueConfig.PerKey), and may be listed and counted as in work.
@@ -384,12 +403,14 @@ func (j *Jobs) CancelTree(ctx context.Context, f JobFilter) (int, error) {
 //
 // A dead job frees its id, so the id may have a later job. RunNow then treats the dead job as follows:
 //
-//   - It stays dead if the later job has succeeded, unless the filter has its Offset.
+//   - It stays dead if the later job has succeeded, unless the filter has its Offset. It also does while another kind has the id.
 //   - It is finished as replaced if the call also selects the later job, or if the later job has the header Replace.
 //   - It is finished as a duplicate if another job blocks the id.
 //
 // These jobs are logged, and are not in the returned number. If such a job is finished, its undos are late; see job.Undo. RunNow skips a
 // held undo, unless the filter has an Offset, an ErrorKind, or the Error "late undo is held".
+//
+// If the filter's Error or ErrorKind contains the text of job.ErrNewStep or job.ErrRenamedField, the jobs run without that check.
 //
 // Errors: ErrInvalidConfig for an empty filter without All.
 func (j *Jobs) RunNow(ctx context.Context, f JobFilter) (int, error) {

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -23,7 +24,8 @@ type Ticket struct {
 	// Duplicate says that the record will not run, because another job had its id. The ticket names that job.
 	Duplicate bool
 
-	// Kind is the HeaderKind of the job that the ticket names. For a duplicate, it may differ from the kind that was enqueued.
+	// Kind is the HeaderKind of the job that the ticket names. For a duplicate, it may be a former name, or the kind of a job to
+	// which the first one has handed its id.
 	Kind string
 	// UnixMilli and Checksum are the timestamp and the checksum of the job's record. They tell it from another record that gets the same
 	// offset later. Like Kind, they are zero if they are not known.
@@ -70,8 +72,9 @@ func ticketOf(p Producer, r *Record, receipt Receipt) Ticket {
 // transactions. If the queue cannot be reached, this wait ends after a few seconds with a warning, since such a queue starts no
 // job.
 //
-// Errors: ErrInvalidConfig for another topic, for AcksNone, and for a record that a named producer has sent before; those of
-// ProduceSync. If the record is stored and the queue cannot say whether it is a duplicate, the error matches ErrOutcomeUnknown.
+// Errors: ErrInvalidRecord if the id belongs to a job of another kind, and the record then never runs; ErrInvalidConfig for another topic,
+// for AcksNone, and for a record that a named producer has sent before; those of ProduceSync. If the record is stored and the queue cannot
+// say whether it is a duplicate, the error matches ErrOutcomeUnknown.
 func (j *Jobs) Enqueue(ctx context.Context, p Producer, r *Record) (Ticket, error) {
 	ctx = usercode.OrBackground(ctx)
 	if usercode.IsNil(p) {
@@ -114,6 +117,9 @@ func enqueueUnique(ctx context.Context, in backend.Intake, p Producer, r *Record
 		return t, err
 	}
 	job, err := jobOf(ctx, t.place())
+	if errors.Is(err, ErrInvalidRecord) {
+		return Ticket{}, err
+	}
 	if err != nil {
 		return t, kafka.OutcomeUnknown(fmt.Errorf("the record is stored, and may be a duplicate: %w", kafka.Certain(err)))
 	}
@@ -142,10 +148,13 @@ func enqueueReplacement(ctx context.Context, in backend.Intake, p Producer, r *R
 	_ = in.ReadReplacements(before) // even if this fails, Announce keeps the records of Enqueue in order
 
 	t, err := produceJob(ctx, p, r)
-	if err == nil {
-		after, cancel := context.WithTimeout(ctx, maxSuccessionWait)
-		defer cancel()
-		in.Announce(after, t.ID, t.place())
+	if err != nil {
+		return Ticket{}, err
 	}
-	return t, err
+	after, cancel := context.WithTimeout(ctx, maxSuccessionWait)
+	defer cancel()
+	if err := in.Announce(after, t.ID, t.place(), identity.KindsOf(r.Headers)); err != nil {
+		return Ticket{}, err
+	}
+	return t, nil
 }

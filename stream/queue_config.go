@@ -50,8 +50,7 @@ type QueueConfig struct {
 	// applies.
 	//
 	// Steps of the wall clock do not affect a delay while the engine runs. After a restart, the wall clock decides how much of a
-	// delay is left, but never more than the whole delay. Like leases, delays do not advance while Go's monotonic clock is
-	// stopped, as on a suspended Linux host.
+	// delay is left, but never more than the whole delay. A delay counts the time for which the host sleeps.
 	Backoff func(attempt int) time.Duration
 	// DeadLetter is a topic that gets a copy of each dead record (errors.deadletterqueue.topic.name). By default there is none.
 	// The copy has the key, value and headers, and the headers __dlq.errors.topic, .partition, .offset, .group, .delivery.count

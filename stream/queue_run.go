@@ -23,7 +23,8 @@ func Reject(err error) error { return kafka.Reject(usercode.SafeError(err)) }
 func Snooze(d time.Duration) error { return &kafka.Delayed{Delay: d, IsSnooze: true} }
 
 // RetryAfter returns an error that a handler of Queue.Run can return to fail its attempt and retry after d instead of the
-// backoff. The error has the text of err, matches err in errors.Is, and may be wrapped. err may be nil.
+// backoff. After five retries, the job waits for the longer of the two. The error has the text of err, matches err in errors.Is, and may
+// be wrapped. err may be nil.
 //
 // In a share group the client keeps the job locked for d. The delay ends early if the queue closes or
 // loses its connection.
@@ -83,7 +84,7 @@ func (q *queueClient) Run(ctx context.Context, fn func(ctx context.Context, d *D
 		Driver: driver, Life: q.life, Handler: fn,
 		Interceptors: client.HandlerInterceptors[*Delivery](q.config.Interceptors),
 		Workers:      q.config.Workers, DrainTimeout: q.config.DrainTimeout, Backoff: &q.backoff,
-		Logger: q.logger, Queue: q.config.Group,
+		Logger: q.logger, Queue: q.config.Group, NotAfter: new(deliveryInside).NotAfter,
 	}
 	return driver.run.Run(ctx)
 }

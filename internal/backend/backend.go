@@ -123,7 +123,7 @@ func (c Change) Order() (_ rules.Order, cancels bool) {
 type Intake interface {
 	// Watch starts watching an id, so that the caller can learn which job a record with that id stands for. Call it before
 	// producing the record, and call stop afterwards. jobOf returns the place of the job that blocks the id, or else the place of
-	// the record itself.
+	// the record itself. Its error is kafka.ErrInvalidRecord if the id belongs to another kind.
 	Watch(id string) (jobOf func(ctx context.Context, record ledger.Place) (ledger.Place, error), stop func())
 	// TicketAt returns the kind, the timestamp and the checksum of a job, as far as its record is still there.
 	TicketAt(ctx context.Context, at ledger.Place) (wait.Ticket, error)
@@ -131,8 +131,9 @@ type Intake interface {
 	// the header Replace.
 	ReadReplacements(ctx context.Context) error
 	// Announce tells the queue that a record with the header Replace has been produced. From then on, no earlier record of the id
-	// starts. Announce logs a failure instead of returning it.
-	Announce(ctx context.Context, id string, record ledger.Place)
+	// starts. kinds are the names of the record's kind. Announce returns kafka.ErrInvalidRecord if the id belongs to another kind, and only
+	// logs any other failure.
+	Announce(ctx context.Context, id string, record ledger.Place, kinds []string) error
 }
 
 // Attempt has the methods of a stream.Delivery. The records of Finish and Save are complete, and belong to the attempt.

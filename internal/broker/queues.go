@@ -44,7 +44,7 @@ func (qa *QueueAdmin) openQueues() error {
 	qa.b.queues, err = queue.New(queue.Options{
 		Store: qa.b.meta, Host: host, Wheel: qa.b.wheel, Disk: qa.b.disk, Logger: qa.b.o.Logger, Now: qa.b.clock.millis,
 		ReadOnly: qa.b.o.ReadOnly, NowIsSteady: qa.b.Injection.clockIsSteady, Removed: qa.b.o.Events.QueueRecordsRemoved,
-		DueEpoch: dueEpoch, Fence: fence, HistoryGrew: historyGrew, CheckTopics: qa.b.Catalog.checkUnbounded,
+		DueEpoch: dueEpoch, Fence: fence, HistoryGrew: historyGrew, CheckTopics: qa.b.Catalog.checkUnbounded, Asleep: qa.b.clock.timeAsleep,
 	})
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -87,7 +88,12 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 	skew := c.clock.Observe(c.b.clock.reading(now))
 	c.seenJump = c.seenJump.Next(before, c.clock.State)
 	if skew > 0 && !c.jumped {
-		c.b.o.Logger.Warn("wall clock jumped forward; slowing down time-based retention",
+		// A long pause between two runs is most likely time that has passed. expirePartition warns if it keeps anything for that.
+		level := slog.LevelInfo
+		if c.seenJump != 0 {
+			level = slog.LevelWarn
+		}
+		c.b.o.Logger.Log(context.Background(), level, "wall clock jumped forward; slowing down time-based retention",
 			"ahead", skew, "remedy", c.clockRemedy())
 		if c.b.o.Events.ClockJumped != nil {
 			c.b.o.Events.ClockJumped(skew)

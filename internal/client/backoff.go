@@ -19,7 +19,7 @@ type JobBackoff struct {
 	Queue  string // the name for the logger
 }
 
-// Delay returns the delay after an attempt, the first of which is 1. It is not negative. If Custom panics, the default
+// Delay returns the delay after an attempt, the first of which is 1. It is not negative. If Custom panics or overflows, the default
 // applies.
 func (b *JobBackoff) Delay(attempt int) (delay time.Duration) {
 	if b.Custom == nil {
@@ -31,7 +31,27 @@ func (b *JobBackoff) Delay(attempt int) (delay time.Duration) {
 			delay = defaultJobDelay(attempt)
 		}
 	}()
-	return max(b.Custom(attempt), 0)
+	delay = b.Custom(attempt)
+	if hasOverflowed := delay <= 0 && attempt >= firstOverflow && b.Custom(1) > 0; hasOverflowed {
+		return defaultJobDelay(attempt)
+	}
+	return max(delay, 0)
+}
+
+// firstOverflow is about the first attempt at which a backoff that grows by a factor can overflow. Capping the result does not keep it
+// from becoming zero or negative then, and the job would use up its other attempts at once.
+const firstOverflow = 15
+
+// ownDelayRetries is how many retries keep a delay of stream.RetryAfter that is shorter than the backoff. A service that asks all its
+// callers back in a minute would otherwise use up their attempts within minutes.
+const ownDelayRetries = 5
+
+// AtLeast returns the delay after an attempt for which a handler has asked for a delay of its own.
+func (b *JobBackoff) AtLeast(own time.Duration, attempt int) time.Duration {
+	if attempt <= ownDelayRetries {
+		return own
+	}
+	return max(own, b.Delay(attempt))
 }
 
 // defaultJobDelay is 1 s, tripling up to 1 h. A jitter of 20 % spreads the retries of records that failed together.

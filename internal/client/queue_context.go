@@ -14,6 +14,7 @@ type runningKey struct{}
 type exitKey struct{}
 type loggedKey struct{}
 type leasedKey struct{}
+type scopeKey struct{}
 
 // HandlerContext is the context of a handler. It is a field of a lease, so that a job costs no further allocation. Only QueueRun sets it.
 type HandlerContext struct {
@@ -23,6 +24,8 @@ type HandlerContext struct {
 
 	exitError     error // see SetExitError
 	isDeathLogged bool  // see NoteDeathLogged
+
+	notAfter *notAfter // nil unless the job's deadline is that of the context
 }
 
 // Value implements context.Context.
@@ -36,6 +39,8 @@ func (c *HandlerContext) Value(key any) any {
 		return &c.exitError
 	case loggedKey:
 		return &c.isDeathLogged
+	case scopeKey:
+		return c
 	}
 	return c.Context.Value(key)
 }
@@ -69,7 +74,8 @@ func WithInterrupt(parent context.Context) (context.Context, context.CancelCause
 }
 
 // WhileLeased returns a context with the values and the deadline of ctx, which is a handler's context or derived from one. Before
-// the deadline, the new context ends only when the job may run elsewhere: when the lease is lost, or the drain of Run is over.
+// the deadline, the new context ends only when the job may run elsewhere: when the lease is lost, or the drain of Run is over. A job's
+// NotAfter is a cancel, and does not count as a deadline here.
 func WhileLeased(ctx context.Context) (context.Context, context.CancelFunc) {
 	scope, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	detach := func() bool { return false }
@@ -77,7 +83,7 @@ func WhileLeased(ctx context.Context) (context.Context, context.CancelFunc) {
 		detach = context.AfterFunc(leased, func() { end(context.Cause(leased)) })
 	}
 	stopTimer := func() {}
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := deadlineWithoutNotAfter(ctx); ok {
 		scope, stopTimer = context.WithDeadline(scope, deadline)
 	}
 	return scope, func() {

@@ -48,6 +48,8 @@ type Ack struct {
 	Reason string        // of a Release or Reject, and of a Snooze that is due to a failure
 	// Extends says that a Release leaves the job a further attempt, whatever the queue's limit; see kafka.Extend.
 	Extends bool
+	// hasOwnDelay says that the handler has chosen the Delay of a Release, and that the backoff has yet to be asked.
+	hasOwnDelay bool
 	// IsOrderly says that the handler itself has asked for a Return, which therefore has interrupted no step.
 	IsOrderly bool
 	// IsAbortion says that a Reject cancels the job with its descendants, where the queue can; see kafka.Abort.
@@ -114,6 +116,10 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 			err = r.reportCrash(lease, panicked)
 			ack = Ack{Type: Release, Delay: useBackoff, Reason: err.Error()}
 		}
+		// The queue is about to cancel the job. An outcome that got there first could finish the job or leave it dead, without its undos.
+		if !ack.IsAbortion && scope.isPastNotAfter() {
+			ack = Ack{Type: Return, IsOrderly: true}
+		}
 		ack.IsDeathLogged = scope.isDeathLogged
 		defer r.acknowledge(worker, lease, ack) // even if an interceptor calls runtime.Goexit
 		r.interceptEnd(ends, err, locate)
@@ -121,6 +127,9 @@ func (r *QueueRun[Lease, Delivery]) handle(worker QueueWorker[Lease], lease Leas
 
 	delivery := r.Driver.Deliver(lease)
 	scope.Context = ctx
+	if r.NotAfter != nil {
+		defer scope.endAt(r.NotAfter(delivery))()
+	}
 	ctx, ends = r.interceptHandle(scope, delivery, locate)
 	err = r.Handler(ctx, delivery)
 	// An error whose methods panic is reported as a crash, with the stack, unless it asks for a rejection or a delay.
@@ -185,6 +194,7 @@ func ackFor(err error) Ack {
 	ack := Ack{Type: Release, Delay: useBackoff, Reason: err.Error(), Extends: kafka.IsExtended(err)}
 	if ok {
 		ack.Delay = max(delayed.Delay, 0)
+		ack.hasOwnDelay = !delayed.HasBackoff
 	}
 	return ack
 }
@@ -210,10 +220,13 @@ func (r *QueueRun[Lease, Delivery]) acknowledge(worker QueueWorker[Lease], lease
 	}
 	// The application's Backoff may call runtime.Goexit. The acknowledgement then goes out with the default delay.
 	defer func() { worker.Acknowledge(lease, ack) }()
-	if ack.Delay == useBackoff {
+	switch {
+	case ack.Delay == useBackoff:
 		attempt := r.Driver.Job(lease).Attempt
 		ack.Delay = defaultJobDelay(attempt)
 		ack.Delay = r.Backoff.Delay(attempt)
+	case ack.hasOwnDelay:
+		ack.Delay = r.Backoff.AtLeast(ack.Delay, r.Driver.Job(lease).Attempt)
 	}
 }
 

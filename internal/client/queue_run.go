@@ -60,6 +60,8 @@ type QueueRun[Lease, Delivery any] struct {
 	Backoff      *JobBackoff
 	Logger       *slog.Logger
 	Queue        string // the name for the logger
+	// NotAfter returns a job's deadline by the clock of package time, or zero. It is nil if the backend has no deadlines.
+	NotAfter func(Delivery) time.Time
 	// ReturnUsesAttempt says that the backend counts an attempt even if the record is given back.
 	ReturnUsesAttempt bool
 

@@ -17,6 +17,8 @@ type Note struct {
 	Position int64
 	// SettlesDoubt says that the notes now show every effect that Memory.WasInterrupted had left in doubt.
 	SettlesDoubt bool
+	// Build is not 0 if the handler has come to the job's last saved call. It stands for the handler's program.
+	Build int64
 
 	Began   int64 // when the function of its step was called, in ms of the queue's wall clock; 0: it is no step
 	IsInner bool  // the call is inside a step
@@ -38,6 +40,8 @@ type Memory struct {
 	// These are as in jobtable.NoteTotals.
 	Count, Bytes                  int64
 	Reached, RevivedAt, HurriedAt int64
+	Build                         int64
+	Waivers                       kafka.Waivers
 	// WasInterrupted says that the last step that an earlier attempt has begun may have had an effect that no note shows.
 	WasInterrupted bool
 }

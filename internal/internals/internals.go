@@ -136,6 +136,9 @@ func HostOf(eng *stream.Engine) Host { return BackendOf(eng).(Host) }
 // AttemptOf returns the backend's side of a delivery. Errors: kafka.ErrUnsupported.
 func AttemptOf(d *stream.Delivery) (Attempt, error) { return hidden.Of(d).CheckedAttempt() }
 
+// NotAfter returns the deadline of a delivery's job by the clock of package time, or zero.
+func NotAfter(d *stream.Delivery) time.Time { return hidden.Of(d).NotAfter(d) }
+
 // BackendOfJobs returns the backend of a queue's jobs. Errors: kafka.ErrUnsupported.
 func BackendOfJobs(j *stream.Jobs) (Backend, error) { return hidden.Of(j).CheckedBackend(j) }
 

@@ -15,7 +15,39 @@ const (
 	HeaderKind    = "runnel.kind"
 
 	HeaderDeadline = "runnel.deadline"
+
+	// HeaderFormerKind holds a further name of the job's kind. Unlike the other headers, it counts each time that a record has it.
+	HeaderFormerKind = "runnel.kind.former"
+	// HeaderUndone marks a child whose work the undos of its parent reverse. Its value is empty.
+	HeaderUndone = "runnel.undone"
 )
+
+// Waivers are the checks of package job that an operator has turned off for one job. The numbers are stored.
+type Waivers int64
+
+const (
+	// WaivesRenamedField lets the job run although a field of its arguments looks renamed.
+	WaivesRenamedField Waivers = 1 << iota
+	// WaivesNewSteps lets the job run new steps before its last saved call, until it has got past that call.
+	WaivesNewSteps
+)
+
+// The errors of those checks. A queue knows them by their texts in a job's reason, so the texts must never change.
+var (
+	ErrRenamedField = errors.New("a field looks renamed")
+	ErrNewStep      = errors.New("a new step comes before a saved call")
+)
+
+// WaiversIn returns the waivers for the errors that a text names.
+func WaiversIn(text string) (named Waivers) {
+	if strings.Contains(text, ErrRenamedField.Error()) {
+		named |= WaivesRenamedField
+	}
+	if strings.Contains(text, ErrNewStep.Error()) {
+		named |= WaivesNewSteps
+	}
+	return named
+}
 
 // SignalPrefix begins the name of the note that holds a signal.
 const SignalPrefix = "signal:"
@@ -92,6 +124,8 @@ type Delayed struct {
 	// IsSpared says that Err is a failure which uses none of the job's attempts, such as that of a step. Interceptors and metrics
 	// see a failure, and the queue gets a snooze with a reason.
 	IsSpared bool
+	// HasBackoff says that Delay allows for the backoff of the job's kind, so that the queue's backoff does not apply.
+	HasBackoff bool
 	// IsPutDown says that the snooze happens only because the queue is stopping. The queue gets the job back unchanged.
 	IsPutDown bool
 

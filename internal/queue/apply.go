@@ -39,6 +39,10 @@ func (p *partition) decide(old *jobtable.Job, part jobtable.Job, e *rules.Event)
 		}
 	}
 	job = rules.Transition(part, e, r)
+	hasDied := job.State.IsDead() && !part.State.IsDead()
+	if isWithdrawn := job.Is(jobtable.Cancelled) && !part.Is(jobtable.Cancelled); hasDied || isWithdrawn {
+		job.Time = p.queue.ids.EndTime(job.ID, job.Time)
+	}
 
 	if job.State == jobtable.Held {
 		isFree, err := keys.HasSlotFor(p.Partition, old, &job)
@@ -81,6 +85,7 @@ func (p *partition) afterChange(old, job *jobtable.Job, e *rules.Event) {
 	keys.TrackOverdue(p.Partition, old, job)
 	q.unwinder.AfterChange(p.Partition, old, job, e)
 	mail.AfterChange(p.Partition, q.starter, old, job, e)
+	ids.AfterChange(p.Partition, old, job)
 	p.afterEnd(old, job, e)
 
 	switch job.State {
@@ -120,7 +125,7 @@ func (p *partition) trackCandidate(job *jobtable.Job) {
 	}
 }
 
-// afterEnd tells the history, the callers of Wait and the job's parent if a change has ended the job. It reads nothing, so that an
+// afterEnd tells the history, the callers of Wait and the job's parent if a change has ended the job. It cannot fail, so that an
 // acknowledgement needs no read.
 func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 	q := p.queue
@@ -137,11 +142,15 @@ func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 		ended.Time = old.Time
 	case outcome == jobtable.Died:
 		ended.Value = []byte(job.Reason)
+		ended.Time = job.Time
 	case outcome == jobtable.Succeeded:
 		ended.Value = e.Result
 		if e.Voucher != nil {
 			ended.Time = e.Voucher.Time
 		}
+	}
+	if !hasEndedInWork && rules.IsKeptInHistory(outcome) {
+		ended.Time = q.ids.EndTime(job.ID, ended.Time)
 	}
 
 	if outcome == jobtable.WasReplaced {
@@ -151,7 +160,7 @@ func (p *partition) afterEnd(old, job *jobtable.Job, e *rules.Event) {
 		unwind.WarnOfDoubt(p.Partition, old, e)
 	}
 	q.history.Add(p.Partition, &ended)
-	ids.NoteOutcome(p.Partition, job, outcome)
+	ids.NoteOutcome(p.Partition, job, outcome, ended.Time)
 	if !hasEndedInWork || old.MayStillSucceed() { // otherwise its lease has told them
 		q.Waits.Tell(p.Partition, &ended, job.State)
 	}

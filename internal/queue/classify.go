@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/keys"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
@@ -115,7 +116,9 @@ func (p *partition) classifyRange(g *ledger.Goal, source jobtable.Job, from, to 
 			return worked || passed, err
 		}
 		p.EndFailure(from, next)
-		if err := c.addBatch(g, b, from, min(to, next)); err != nil {
+		if err := c.addBatch(g, b, from, min(to, next)); errors.Is(err, ids.ErrUnfinished) {
+			return true, c.flush()
+		} else if err != nil {
 			return false, cmp.Or(c.flush(), err)
 		}
 		worked = true
@@ -220,15 +223,15 @@ func (c *classifier) add(rec *records.Record) error {
 	}
 	switch {
 	case job.Is(jobtable.Replaces) && invalid == nil:
-		e.IsSuperseded, err = q.ids.Take(p.Partition, &job, rec)
+		err = q.ids.Take(p.Partition, &job, rec, &e)
 	case job.ID != "" && !job.Is(jobtable.Replaces):
-		e.IsDuplicate, err = p.isDuplicate(&job, rec, invalid == nil)
-		if e.IsDuplicate {
-			q.ids.LogIfOtherKind(job.ID, rec)
-		}
+		err = p.checkID(&job, rec, &e)
 	}
 	if err != nil {
 		return err
+	}
+	if e.Reason != "" && invalid == nil { // only a note can tell it a success of its own kind from one of the other
+		job.Set(jobtable.HasNotes)
 	}
 
 	job, err = p.decide(&jobtable.Job{}, job, &e)
@@ -250,17 +253,31 @@ func (c *classifier) add(rec *records.Record) error {
 	return nil
 }
 
-// isDuplicate is ids.Registry.IsDuplicate, except that a child takes its id from an orphan.
-func (p *partition) isDuplicate(job *jobtable.Job, rec *records.Record, willBeOpen bool) (bool, error) {
+// checkID completes the event that classifies a job, if another job blocks its id. The job is then a duplicate, or dead if the other job
+// is of another kind. A child takes its id from an orphan instead.
+func (p *partition) checkID(job *jobtable.Job, rec *records.Record, e *rules.Event) error {
 	q := p.queue
-	isDuplicate, err := q.ids.IsDuplicate(p.Partition, job.ID, rec, willBeOpen)
-	if !isDuplicate || !willBeOpen || !job.Is(jobtable.IsChild) || err != nil {
-		return isDuplicate, err
+	isValid := e.Reason == ""
+	for mayReplace := isValid && job.Is(jobtable.IsChild); ; mayReplace = false {
+		blocker, err := q.ids.Blocker(p.Partition, job.ID, rec, isValid)
+		if blocker.Partition == nil {
+			return err
+		}
+		if refusal := blocker.Refusal(ids.KindsOf(rec)); refusal != "" {
+			e.Reason = cmp.Or(e.Reason, refusal)
+			return nil
+		}
+		if mayReplace {
+			if isReplaced, err := q.unwinder.ReplaceOrphan(p.Partition, job); err != nil {
+				return err
+			} else if isReplaced {
+				continue
+			}
+		}
+		e.IsDuplicate = true
+		q.Intake.NoteDuplicate(job.ID, p.Key(job.Offset), blocker.Key)
+		return nil
 	}
-	if isReplaced, err := q.unwinder.ReplaceOrphan(p.Partition, job); !isReplaced {
-		return err == nil, err
-	}
-	return q.ids.IsDuplicate(p.Partition, job.ID, rec, willBeOpen)
 }
 
 func (c *classifier) storeWithDeadline(job jobtable.Job, e *rules.Event, deadline int64) error {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/diskwatch"
@@ -51,6 +52,8 @@ type Options struct {
 	Fence    ledger.Fence // it may be nil
 	// NowIsSteady, if set, reports whether Now keeps in step with package time for good, as it does in virtual time.
 	NowIsSteady func() bool
+	// Asleep, if set, replaces vfs.Asleep.
+	Asleep func() time.Duration
 	// Removed, if set, is called with the number of unfinished records that have left a log. It runs with the queue locked.
 	Removed func(queue string, tp kafka.TopicPartition, records int64)
 	// HistoryGrew, if set, asks the host to check whether it is short of disk space. It runs with the queue locked. See package history.
@@ -85,6 +88,9 @@ func New(o Options) (*Coordinator, error) {
 	c := &Coordinator{options: o, admin: make(chans.Mutex, 1)}
 	c.clock = clock.New(o.Wheel, o.Now, o.NowIsSteady)
 	c.clock.Disk = o.Disk
+	if o.Asleep != nil {
+		c.clock.Asleep = o.Asleep
+	}
 	c.mu.queues = map[string]*Queue{}
 	c.mu.byTopic = map[string][]*Queue{}
 	c.mu.limits = ledger.DefaultLimits

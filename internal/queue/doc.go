@@ -102,8 +102,9 @@
 //   - A crash, or the silence of an external member, makes a job dead only if the job had been delivered alone. It takes
 //     three crashes, of this process or of workers of Run.
 //   - A worker that names kinds gets a job of another kind only if no worker has named that for kinds.Patience.
-//   - Leases and delays follow the monotonic clock. After a restart the wall clock says how much of a delay is left,
-//     which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock.
+//   - Leases and delays follow the monotonic clock, and delays also count the host's sleep. After a restart the wall clock says how much
+//     of a delay is left, which is at most the whole delay. Due times, and how long ids and dead jobs are kept, follow the wall clock. The
+//     order of an id's jobs does not.
 //     Those are removed only by the trusted time (package ledger), or when the history gives way on a full disk.
 //
 // Goroutines: a queue has a dispatcher while it has members or work, a copier while dead jobs lack their copies, and one for each

@@ -77,7 +77,7 @@ func TestLateAnnouncementSparesTheNextRoundOfItsRecord(t *testing.T) {
 		f.log.add(replacement)
 		pin := f.pinFinish(f.take("0/1")[0])
 		f.nextRound(pin)
-		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 0}))
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 0}, nil))
 		f.log.commit(1)
 		kit.Check(f, pin.Resolve(true))
 		synctest.Wait()
@@ -114,7 +114,7 @@ func TestAnnouncedReplacementHoldsBackItsID(t *testing.T) {
 		f.log.add(withID)
 		f.log.add(distinctIDs(50)...)
 		f.log.add(replacement)
-		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 51}))
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 51}, nil))
 		kit.Eq(f, "the backlog is unread", f.classified() < 10, true)
 
 		f.crash()
@@ -130,7 +130,7 @@ func TestLostReplacementHoldsBackNothing(t *testing.T) {
 	withQueue(t, meta.Queue{}, 0, func(f *fixture) {
 		f.leave()
 		f.log.add(withID)
-		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 1}))
+		kit.Check(f, f.queue.Intake.Announce(f.Context(), "a", ledger.Place{TopicPartition: jobs, Offset: 1}, nil))
 		f.crash()
 		f.wantDrained("0/1")
 	})

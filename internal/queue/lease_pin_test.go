@@ -153,9 +153,10 @@ func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
 	for isCommitted, want := range map[bool]string{true: "0 result", false: "1 "} {
 		withQueue(t, meta.Queue{KeepFinished: time.Hour}, 0, func(f *fixture) {
 			f.log.add(withID)
-			pin := f.pinFinish(f.take("0/1")[0])
+			l := f.take("0/1")[0]
+			pin := f.pinFinish(l)
 			f.log.add(record{id: withID.id, replaces: true})
-			next := f.take("1/1")
+			kit.Eq(f, "jobs that start beside the replaced one", len(f.acquireNow(1)), 0)
 			result := make(chan string, 1)
 			go func() {
 				job, _ := f.queue.Waits.Wait(f.Context(), wait.Ticket{ID: withID.id, At: &ledger.Place{TopicPartition: jobs, Offset: 0}})
@@ -163,7 +164,10 @@ func TestCommittedFinishCountsForAJobThatIsReplacedMeanwhile(t *testing.T) {
 			}()
 			synctest.Wait()
 			kit.Check(f, pin.Resolve(isCommitted))
-			f.accept(next...)
+			if !isCommitted {
+				f.accept(l)
+			}
+			f.accept(f.take("1/1")...)
 			kit.Eq(f, "job", <-result, want)
 		})
 	}

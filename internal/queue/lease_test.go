@@ -55,3 +55,27 @@ func TestRetriesEndWithTheLastAttempt(t *testing.T) {
 		kit.Eq(f, "dead", f.dead(), []string{"0: no route"})
 	})
 }
+
+// Only the host's sleep counts, and not a step of the wall clock alone. (F8)
+func TestSnoozeCountsTheSleepOfTheHost(t *testing.T) {
+	withQueue(t, meta.Queue{}, 1, func(f *fixture) {
+		f.answer(lease.Ack{Lease: f.take("0/1")[0], Type: lease.Snooze, Delay: 9 * time.Hour})
+		f.skew.Add((10 * time.Hour).Milliseconds())
+		time.Sleep(time.Minute)
+		f.takeNothing()
+		f.asleep.Add(int64(8 * time.Hour))
+		f.skew.Add((8 * time.Hour).Milliseconds())
+		time.Sleep(56 * time.Minute)
+		f.takeNothing()
+		kit.Eq(f, "jobs after it", describeLeases(kit.Must(f.acquire(1, 2*time.Minute))(f)), []string{"0/1"})
+
+		// The host sleeps past the end of a snooze, and a worker is waiting.
+		f.log.add(record{})
+		f.answer(lease.Ack{Lease: f.take("1/1")[0], Type: lease.Snooze, Delay: time.Hour})
+		time.AfterFunc(time.Second, func() {
+			f.asleep.Add(int64(time.Hour))
+			f.skew.Add(time.Hour.Milliseconds())
+		})
+		kit.Eq(f, "jobs after the host has woken", describeLeases(kit.Must(f.acquire(1, 3*time.Second))(f)), []string{"1/1"})
+	})
+}

@@ -101,7 +101,8 @@ func (p *partition) arm() {
 	if at != ledger.Never {
 		p.WakeAt(at)
 	}
-	if p.Table.Spans(jobtable.Scheduled.Index()) > 0 || byWallClock != ledger.Never {
+	// A retry is late after the host has slept, which shows as a gain of the wall clock too.
+	if p.Table.Spans(jobtable.Scheduled.Index())+p.Table.Spans(jobtable.Retrying.Index()) > 0 || byWallClock != ledger.Never {
 		q.wallWatch.Start(q.ledger.Now)
 	}
 }

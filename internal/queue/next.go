@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/kinds"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/member"
+	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -242,6 +243,11 @@ func (p *partition) prepareStart(span jobtable.Job) (_ candidate, _ finding, err
 	if deadline, _ := rules.DeadlineOf(&rec.Record); deadline != 0 && deadline <= r.Wall && span.Followers == 0 { // it has been revived
 		return candidate{}, changedJob, q.unwinder.Expire(p.Partition, span)
 	}
+	if span.Is(jobtable.HasNotes) && span.NotBefore > r.Wall { // it has woken, and the clock has stepped back since
+		if err := notes.EndPassedWaits(p.Partition, &span); err != nil {
+			return candidate{}, foundNone, err
+		}
+	}
 	if span.Is(jobtable.HasNotes) && q.ledger.Space() == ledger.SpaceAmple {
 		isReloaded, err := p.Table.ReloadNotes(span.Offset)
 		if err != nil {
@@ -271,9 +277,9 @@ func (p *partition) damageEvent(err error) rules.Event {
 const successionPause = time.Second
 
 // awaitsSuccession reports whether a job must not start, because an unread record has replaced it, or because the job that it has
-// replaced may still succeed.
+// replaced is still in work.
 func (p *partition) awaitsSuccession(job *jobtable.Job) bool {
-	return job.ID != "" && (p.queue.ids.IsAnnounced(job.ID) || p.queue.leases.HasOverdue(job.ID))
+	return job.ID != "" && (p.queue.ids.IsAnnounced(job.ID) || p.queue.leases.HasReplaced(job.ID))
 }
 
 // readAhead says how far a partition has been read in search of records that replace a job which is about to start.

@@ -124,9 +124,7 @@ func (c core) ReloadAllTables() {
 	c.q.loadAllTables()
 }
 
-func (c core) NoteDuplicate(id string, record, blocker ledger.Key) {
-	c.q.Intake.NoteDuplicate(id, record, blocker)
-}
+func (c core) WithdrawnAt(id string) (int64, bool) { return c.q.leases.WithdrawnAt(id) }
 
 // These implement lease.Core.
 

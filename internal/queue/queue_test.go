@@ -42,6 +42,7 @@ type fixture struct {
 	more     *fakeLog // the topic "more"
 	disk     *vfs.Sim
 	skew     atomic.Int64 // of the wall clock, in ms
+	asleep   atomic.Int64 // the time for which the host has slept, in ns
 
 	store       *meta.Store
 	wheel       *wheel.Wheel
@@ -96,7 +97,8 @@ func (f *fixture) start(create bool) {
 	f.wheel = wheel.New(wheel.Options{})
 	f.coordinator = kit.Must(New(Options{
 		Store: f.store, Host: f.engine, Wheel: f.wheel, Logger: slog.New(slog.DiscardHandler),
-		Now: func() int64 { return time.Now().UnixMilli() + f.skew.Load() },
+		Now:    func() int64 { return time.Now().UnixMilli() + f.skew.Load() },
+		Asleep: func() time.Duration { return time.Duration(f.asleep.Load()) },
 	}))(f)
 	f.coordinator.SetLimits(f.limits)
 	f.coordinator.Start()

@@ -16,8 +16,9 @@ import (
 // attempt is the state that the calls of one run of a handler share.
 type attempt struct {
 	*handlerRun
-	past  past
-	steps stepNames
+	past     past
+	steps    stepNames
+	lastCall lastCall
 
 	mu struct {
 		sync.Mutex
@@ -32,6 +33,9 @@ type attempt struct {
 		failures   []*StepError // that Try has returned
 		unpassed   []*try       // the failed steps that the handler has not gone past
 		hasRun     bool         // a step has run on the handler's own goroutine
+
+		isPastLastCall bool  // see missedCall
+		insertedSteps  int64 // how many steps with Retry.RunInOldJobs the handler has come to
 
 		running     int           // steps, without those inside others
 		noneRuns    chan struct{} // closed when running falls to 0; nil: no call waits for that

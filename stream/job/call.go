@@ -32,18 +32,21 @@ type call struct {
 	isInShieldedStep bool
 	isRunning        bool // it counts in attempt.mu.running, which guards it
 	hasSaved         bool // it has begun to save a note
+	runsInOldJobs    bool // see Retry
+	isAfterUndo      bool // the last call of its goroutine was an Undo
 
 	saved    []byte // nil while it has no note
 	failures []byte // the note of its failures, for a step that has no value
 }
 
 // begin reserves the note of a call, and reads it. Unless begin returns an error, the caller must call end.
-func begin(ctx context.Context, verb, name string) (*call, error) {
+func begin(ctx context.Context, verb, name string, runsInOldJobs bool) (*call, error) {
 	a, err := attemptOf(ctx)
 	if err != nil {
 		return nil, err
 	}
 	c := a.newCall(ctx, verb, name)
+	c.runsInOldJobs = runsInOldJobs
 	if err := c.admit(ctx); err != nil {
 		c.awaitRunningSteps(err)
 		return nil, err
@@ -75,8 +78,14 @@ func (c *call) admit(ctx context.Context) error {
 	if !c.reserve() {
 		return c.fail(invalid("the name is used twice in one attempt"))
 	}
+	c.isAfterUndo = c.takeUndoMark()
 	if c.watcher != nil {
 		if err := c.watcher.enter(c); err != nil {
+			return err
+		}
+	}
+	if hasEffect := c.verb == callnote.Step || c.verb == callnote.All; hasEffect && c.isNew() && !c.runsInOldJobs {
+		if err := c.checkNewStep(ctx); err != nil {
 			return err
 		}
 	}
@@ -116,6 +125,9 @@ func (c *call) reserve() bool {
 		c.mu.calls++
 	}
 	c.position = c.mu.calls
+	if c.runsInOldJobs && !c.isInStep {
+		c.mu.insertedSteps++
+	}
 	c.mu.isLive = c.mu.isLive || c.isNew()
 	return true
 }
@@ -151,6 +163,14 @@ func (c *call) isNew() bool { return c.saved == nil && c.failures == nil && !c.h
 // isInOrder reports whether the call is on the handler's own goroutine, outside any step.
 func (c *call) isInOrder() bool {
 	return !c.isInStep && usercode.CalledBy(handlerFunction) && !usercode.CalledBy(stepFunction)
+}
+
+// isInner reports whether the call is inside a step, even if it has not been given that step's context.
+func (c *call) isInner() bool {
+	c.mu.Lock()
+	runsBesideAStep := c.mu.running > 1
+	c.mu.Unlock()
+	return c.isInStep || (runsBesideAStep && usercode.CalledBy(stepFunction))
 }
 
 func (c *call) describe(err error) error { return fmt.Errorf("%s %.100q: %w", c.verb, c.name, err) }
@@ -237,8 +257,9 @@ func (c *call) saveNote(ctx context.Context, note client.Note, saved *[]byte, ne
 		return err
 	}
 	note.Position = c.position
+	note.Build = c.buildToSave(ctx)
 	note.Began = c.began
-	note.IsInner = c.isInStep
+	note.IsInner = c.isInner()
 	note.IsFirst = c.isNew()
 	// Another goroutine may have yet to come to the step that was interrupted.
 	note.SettlesDoubt = c.past.memory.WasInterrupted && c.isSequential()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -27,6 +28,8 @@ const childCheckInterval = time.Hour
 // it suspends the job as Sleep does. A child that fails does not make All return an error, and does not stop the other children.
 //
 // A child with the id of an open job is a duplicate, unless the parent of that job has been cancelled. The child then replaces that job.
+// A child that succeeds keeps its id for DedupWindow, until its work is undone: by its own undos, or by an Undo that was the parent's last
+// call before All. A child with the id of another kind's job is dead. Like a step, a new All fails with ErrNewStep before a saved call.
 //
 // The records come from Kind.Record, and their topics must be the queue's. Only the records of the first call are enqueued, and later
 // attempts ignore theirs. If the list may change between attempts, compute it in a step. A result that does not fit R fails the attempt
@@ -42,6 +45,9 @@ func All[R any](ctx context.Context, name string, records ...stream.Record) (_ [
 		children := slices.Clone(records)
 		for i := range children {
 			children[i].Headers = append(slices.Clip(children[i].Headers), stream.Child(childName(name, i)))
+			if c.isAfterUndo {
+				children[i].Headers = append(children[i].Headers, stream.Header{Key: kafka.HeaderUndone})
+			}
 		}
 		if err := c.save(ctx, note, children...); err != nil {
 			return nil, err

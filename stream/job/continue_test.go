@@ -37,7 +37,7 @@ func TestEachEndOfALaterRoundUndoesAllRounds(t *testing.T) {
 	kit.Slow(t)
 	ends := map[string]func(r *rig){
 		"cancel":   func(r *rig) { r.cancel(stream.JobFilter{ID: "a"}, 1) },
-		"replace":  func(r *rig) { kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), stream.Replace(0)))(r) },
+		"replace":  func(r *rig) { r.enqueue("a", stream.Replace(0), stream.NotBefore(time.Now().Add(time.Hour))) },
 		"deadline": func(*rig) { kit.Advance(20 * time.Second) },
 	}
 	for name, end := range ends {
@@ -279,7 +279,7 @@ func TestCancelledOrReplacedJobCannotContinue(t *testing.T) {
 		})
 		kit.Advance(2 * time.Second)
 		r.cancel(stream.JobFilter{ID: "cancelled"}, 1)
-		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("replaced"), stream.Replace(0)))(r)
+		kit.Must(squareAfterFlow.Enqueue(r.Context(), r.q, 2, stream.JobID("replaced"), stream.Replace(0)))(r)
 		kit.Advance(time.Minute)
 		kit.Eq(r, "refusals and undos", []int{r.count("true"), r.count("cancelled>"), r.count("replaced>"), r.count("next>")}, []int{2, 1, 1, 0})
 	})
@@ -480,7 +480,7 @@ func TestOverdueJobThatContinuesIsUndone(t *testing.T) {
 		})
 		kit.Advance(3 * time.Second)
 		later := stream.NotBefore(time.Now().Add(time.Hour))
-		kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), later, stream.Replace(time.Second)))(r)
+		kit.Must(squareAfterFlow.Enqueue(r.Context(), r.q, 2, stream.JobID("a"), later, stream.Replace(time.Second)))(r)
 		kit.Advance(time.Minute)
 		r.wantEvents("true <a a>")
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -26,14 +27,59 @@ type undoMarks struct {
 	// isInBranch says that another goroutine has called Undo. Calls have no order there, so any step outside the handler's own goroutine
 	// may be the one that follows.
 	isInBranch bool
+	// lastOn has the goroutines whose last call was an Undo. The handler's own is handlerGoroutine.
+	lastOn map[int64]bool
+	// isTakenByBranch says that the next call after the handler's last Undo was on another goroutine.
+	isTakenByBranch bool
+}
+
+const handlerGoroutine = 0
+
+func (c *call) goroutine() int64 {
+	if c.isInOrder() {
+		return handlerGoroutine
+	}
+	return usercode.GoroutineID()
 }
 
 // noteUndo records a call of Undo, also in a replay.
 func (c *call) noteUndo() {
-	isInBranch := !c.isInOrder()
+	goroutine := c.goroutine()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.undos = undoMarks{hasAny: true, isFresh: true, isInBranch: isInBranch || c.mu.undos.isInBranch}
+	marks := &c.mu.undos
+	marks.hasAny = true
+	marks.isFresh = true
+	marks.isInBranch = marks.isInBranch || goroutine != handlerGoroutine
+	if marks.lastOn == nil {
+		marks.lastOn = map[int64]bool{}
+	}
+	marks.lastOn[goroutine] = true
+	marks.isTakenByBranch = marks.isTakenByBranch && goroutine != handlerGoroutine
+}
+
+// takeUndoMark reports whether the call is the next one after an Undo: on its own goroutine, or on the handler's, which has then started
+// this one. Call it once for each call, also in a replay.
+func (c *call) takeUndoMark() bool {
+	c.mu.Lock()
+	hasAny := len(c.mu.undos.lastOn) > 0
+	c.mu.Unlock()
+	if !hasAny || c.isInStep {
+		return false
+	}
+	goroutine := c.goroutine()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	marks := &c.mu.undos
+	defer delete(marks.lastOn, goroutine)
+	if goroutine == handlerGoroutine {
+		return marks.lastOn[goroutine] && !marks.isTakenByBranch
+	}
+	if !marks.lastOn[goroutine] && marks.lastOn[handlerGoroutine] {
+		marks.isTakenByBranch = true
+		return true
+	}
+	return marks.lastOn[goroutine]
 }
 
 // followsUndo reports whether an Undo may be meant for this step. Call it once for each step, also in a replay.
@@ -53,7 +99,8 @@ func (c *call) followsUndo() bool {
 
 // shield returns the context of a step that a cancel of ctx does not end at once. The caller must call end when the step has returned.
 func (t *try) shield(ctx context.Context) (_ context.Context, end func()) {
-	scope, cancel := client.WhileLeased(ctx)
+	scope, release := client.WhileLeased(ctx)
+	scope, stopTimer := t.withTimeouts(scope)
 	if !t.retry.RunToEnd {
 		var cut context.CancelCauseFunc
 		scope, cut = context.WithCancelCause(scope)
@@ -66,7 +113,8 @@ func (t *try) shield(ctx context.Context) (_ context.Context, end func()) {
 	}
 	t.mu.shielded[t] = scope.Done()
 	return context.WithValue(scope, shieldKey{}, scope), func() {
-		cancel()
+		stopTimer()
+		release()
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.mu.shielded, t)
@@ -126,7 +174,7 @@ func (c *call) warnIfUndosFollow(why error) {
 	hasUndos := c.mu.undos.hasAny
 	c.mu.Unlock()
 	// The queue refuses the notes of a replaced job like those of a lost lease, but only the latter cancels the handler's context.
-	isReplaced := errors.Is(why, stream.ErrLeaseLost) && c.ctx.Err() != context.Canceled
+	isReplaced := errors.Is(why, stream.ErrLeaseLost) && !client.IsInterrupted(c.ctx)
 	if hasUndos && (isReplaced || errors.Is(why, stream.ErrJobCancelled)) {
 		c.queue.logger.Warn(client.WarnUndoAfterCut, c.logAttrs("step", c.name, "cause", why)...)
 	}

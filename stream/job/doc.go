@@ -38,8 +38,8 @@
 //
 // # What is stored
 //
-// A job is a record with the header runnel.kind, and with its arguments as the value. Results, signals and these notes
-// are JSON:
+// A job is a record with the header runnel.kind, and with its arguments as the value. Kind.Record also adds runnel.typed, and a header
+// runnel.kind.former for each former name. Results, signals and these notes are JSON:
 //
 //	step:NAME    the value of the step
 //	try:NAME     its failures: {"attempts": count, "error": text, "in_doubt", "until": time, "failed", "passed", "last_call", "run_now": ms}
@@ -62,12 +62,20 @@ package job
 import (
 	"errors"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 )
 
 var (
 	// ErrDead: the job or child has been given up. The message has its last error.
 	ErrDead = errors.New(callnote.OtherDeath)
+	// ErrNewStep fails an attempt before it runs a step that a changed program has put before the job's last saved call; see Try. To let
+	// the job run the step, call stream.Jobs.RunNow with the text of this error as JobFilter.Error.
+	ErrNewStep error = kafka.ErrNewStep
+	// ErrRenamedField fails an attempt if the stored arguments have a field that is not zero and that their type lacks, and the same object
+	// lacks a field that the type always writes; see Kind.Codec. To run the job with zero in that field, call stream.Jobs.RunNow with the
+	// text of this error as JobFilter.Error.
+	ErrRenamedField error = kafka.ErrRenamedField
 	// ErrNoSignal: the timeout of Await or Receive has passed.
 	ErrNoSignal = errors.New("no signal has come")
 	// ErrUnknownKind fails the attempt of a job that has been due for an hour in which no running worker handled its kind. The job is

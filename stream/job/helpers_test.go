@@ -38,6 +38,9 @@ var (
 	flow   = job.Kind[string]{Name: "flow"}
 	square = job.Kind[int]{Name: "square"}
 
+	// squareAfterFlow can replace or repeat a job of flow, and does not run its handler.
+	squareAfterFlow = job.Kind[int]{Name: "square", FormerNames: []string{"flow"}}
+
 	errBroken = errors.New("broken")
 )
 
@@ -168,7 +171,9 @@ func (r *rig) powerCut() {
 	default:
 		r.eng = streamtest.PowerCut(r, r.eng)
 	}
-	r.stop()
+	if r.stop != nil {
+		r.stop()
+	}
 	r.open()
 }
 

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/hidden"
-	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -17,8 +18,11 @@ const maxKindName = 255
 
 // Kind is a type of job, whose arguments have the type A. Only Name is required.
 type Kind[A any] struct {
-	// Name is stored with each job, and has 1 to 255 bytes. To rename a kind, handle both names until the old jobs are gone.
+	// Name is stored with each job, and has 1 to 255 bytes.
 	Name string
+	// FormerNames are the names that the kind had before. The handler also runs the jobs of those names, and a job with an id can be the
+	// duplicate or the replacement of such a job. Keep a name until its jobs have gone and DedupWindow has passed.
+	FormerNames []string
 	// Topic is where the jobs go; "": the topic with the queue's name, or else the queue's first topic.
 	Topic string
 	// Key returns the key of a job, for QueueConfig.PerKey and for the choice of a partition. If Key is nil or returns "",
@@ -32,15 +36,22 @@ type Kind[A any] struct {
 	// Backoff replaces QueueConfig.Backoff; nil: the queue's function.
 	Backoff func(attempt int) time.Duration
 	// Codec encodes the arguments; nil: JSON, which refuses the values that stream.JSONCodec refuses. A stored field that A lacks is
-	// logged, and otherwise ignored; Queue.Rehearse finds it before a deploy. A job whose arguments do not decode is dead at once, unless
-	// the error comes from stream.RetryAfter or Snooze, which delay the job as usual. The JSON methods of arguments, step values,
-	// signals, messages and results may return those two as well.
+	// logged, and otherwise ignored. But if the same object also lacks a field that A always writes, the attempt fails with
+	// ErrRenamedField, provided that Record has written the arguments. Queue.Rehearse finds both before a deploy.
+	//
+	// A job whose arguments do not decode is dead at once, unless the error comes from stream.RetryAfter or Snooze, which delay the job as
+	// usual. The JSON methods of arguments, step values, signals, messages and results may return those two as well.
 	Codec stream.Codec[A]
 }
 
 func (k *Kind[A]) checkName() error {
 	if k.Name == "" || len(k.Name) > maxKindName {
 		return invalid("Kind.Name has %d bytes, and needs 1 to %d", len(k.Name), maxKindName)
+	}
+	for _, name := range k.FormerNames {
+		if name == "" || len(name) > maxKindName {
+			return invalid("a former name of kind %q has %d bytes, and needs 1 to %d", k.Name, len(name), maxKindName)
+		}
 	}
 	return nil
 }
@@ -84,32 +95,25 @@ func (k Kind[A]) Record(q *Queue, args A, headers ...stream.Header) (stream.Reco
 	if r.Key == nil && len(id) > 0 {
 		r.Key = id
 	}
-	r.Headers = records.WithoutToken(headers)
-	r.Headers = append(r.Headers, stream.Header{Key: stream.HeaderKind, Value: []byte(k.Name)})
+	r.Headers = append(make([]stream.Header, 0, len(headers)+len(k.FormerNames)+2), headers...)
+	r.Headers = slices.DeleteFunc(r.Headers, describesOtherJob)
+	for _, name := range k.FormerNames {
+		r.Headers = append(r.Headers, stream.Header{Key: kafka.HeaderFormerKind, Value: []byte(name)})
+	}
+	r.Headers = append(r.Headers, stream.Header{Key: headerTyped}, stream.Header{Key: stream.HeaderKind, Value: []byte(k.Name)})
 	return r, nil
 }
 
-func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
-	if codec != nil {
-		return codec.Append(nil, args)
-	}
-	return exactjson.Marshal(&args) // a pointer, so that a MarshalJSON with either receiver is called
-}
-
-// decode reads the arguments into args. lost is not nil if they lack a stored field.
-func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
-	if k.Codec != nil && k.Codec != stream.JSONCodec[A]() {
-		*args, err = k.Codec.Decode(value)
-		return nil, err
-	}
-	return exactjson.UnmarshalAll(value, args)
+// describesOtherJob reports whether a header can only have been copied from another job, of which it tells what is not true of a new one.
+func describesOtherJob(h stream.Header) bool {
+	return records.IdentifiesJob(h) || h.Key == kafka.HeaderFormerKind || h.Key == kafka.HeaderUndone || h.Key == headerTyped
 }
 
 // Enqueue stores a job, and returns when that is durable. The headers are its options: stream.NotBefore, stream.NotAfter,
 // stream.JobID, stream.Replace, and any of your own. A duplicate is no error; see Ticket.
 //
-// Errors: those of Record and of stream.Jobs.Enqueue. After stream.ErrOutcomeUnknown the job may run, so give it an id if
-// you repeat the call.
+// Errors: stream.ErrInvalidRecord if the id belongs to a job of another kind; those of Record and of stream.Jobs.Enqueue. After
+// stream.ErrOutcomeUnknown the job may run, so give it an id if you repeat the call.
 func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...stream.Header) (Ticket, error) {
 	if q == nil {
 		return Ticket{}, errNilQueue
@@ -143,19 +147,42 @@ func (k Kind[A]) Enqueue(ctx context.Context, q *Queue, args A, headers ...strea
 func (k Kind[A]) Handle(q *Queue, fn func(ctx context.Context, j *Job[A]) error) {
 	err := k.checkHandler(q, fn)
 	if err == nil {
-		var run handler = func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) error {
-			return k.run(ctx, q, d, w, fn)
-		}
-		if _, isTaken := q.handlers.LoadOrStore(k.Name, run); !isTaken {
-			q.addKind(k.Name, k.MaxAttempts)
-			return
-		}
-		err = invalid("kind %q has two handlers", k.Name)
+		err = register(q, &k, fn)
+	}
+	if err == nil {
+		return
 	}
 	q.logger.Error("job handler not registered", "queue", q.config.Group, "error", err) // Run may have begun already
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.mistakes = append(q.mu.mistakes, err)
+}
+
+func register[A any](q *Queue, k *Kind[A], fn func(context.Context, *Job[A]) error) error {
+	build := sync.OnceValue(func() int64 { return buildOf(fn) })
+	var run handler = func(ctx context.Context, q *Queue, d *stream.Delivery, w watcher) error {
+		j := &Job[A]{Delivery: d, codec: k.Codec}
+		r := &j.run
+		r.queue = q
+		r.kind = k.Name
+		r.build = build
+		r.retry = Retry{MaxAttempts: k.MaxAttempts, Timeout: k.Timeout, Backoff: k.Backoff}
+		r.delivery = d
+		r.watcher = w
+		return r.run(ctx, func(ctx context.Context) error {
+			if mayRun, err := k.readArguments(r, &j.Args); !mayRun {
+				return err
+			}
+			return fn(ctx, j)
+		})
+	}
+	for _, name := range slices.Concat([]string{k.Name}, k.FormerNames) {
+		if _, isTaken := q.handlers.LoadOrStore(name, run); isTaken {
+			return invalid("kind %q has two handlers", name)
+		}
+		q.addKind(name, k.MaxAttempts)
+	}
+	return nil
 }
 
 func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error) error {
@@ -172,32 +199,4 @@ func (k *Kind[A]) checkHandler(q *Queue, fn func(context.Context, *Job[A]) error
 			limits.MaxRunTime)
 	}
 	return cmp.Or(k.checkName(), q.checkTopic(k.Name, cmp.Or(k.Topic, q.topic)))
-}
-
-// run makes one attempt.
-func (k *Kind[A]) run(ctx context.Context, q *Queue, d *stream.Delivery, w watcher, fn func(context.Context, *Job[A]) error) error {
-	j := &Job[A]{Delivery: d, codec: k.Codec}
-	r := &j.run
-	r.queue = q
-	r.kind = k.Name
-	r.retry = Retry{MaxAttempts: k.MaxAttempts, Timeout: k.Timeout, Backoff: k.Backoff}
-	r.delivery = d
-	r.watcher = w
-
-	return r.run(ctx, func(ctx context.Context) error {
-		lost, err := k.decode(d.Value, &j.Args)
-		if w != nil && !w.begin(cmp.Or(err, lost)) {
-			return nil
-		}
-		if isPassing(usercode.SafeError(err)) {
-			return fmt.Errorf("the arguments of kind %q do not decode yet: %w", k.Name, err)
-		}
-		if err != nil {
-			return stream.Reject(fmt.Errorf("the arguments of kind %q do not decode: %w", k.Name, err))
-		}
-		if lost != nil && q.isFirstWarning(k.Name, lost.Error()) {
-			q.logger.Warn("job has a stored field that its arguments lack, and runs without it", r.logAttrs("error", lost)...)
-		}
-		return fn(ctx, j)
-	})
 }

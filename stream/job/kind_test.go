@@ -17,15 +17,16 @@ import (
 func TestRecord(t *testing.T) {
 	kind := job.Kind[string]{Name: "k", Topic: "t", Key: func(s string) string { return s }, Codec: stream.StringCodec()}
 	named := stream.Header{Key: stream.HeaderKind, Value: []byte("k")}
+	typed := stream.Header{Key: "runnel.typed"}
 	options := []stream.Header{stream.JobID("id"), stream.Replace(0), {Key: "spare"}}
 	streamtest.RequireRecords(t,
 		[]stream.Record{
 			kit.Must(kind.Record(nil, "a", options[:2]...))(t), kit.Must(kind.Record(nil, "", options[:2]...))(t),
 			kit.Must(kind.Record(nil, ""))(t),
 		},
-		stream.Record{Key: []byte("a"), Value: []byte("a"), Headers: []stream.Header{options[0], options[1], named}},
-		stream.Record{Key: []byte("id"), Headers: []stream.Header{options[0], options[1], named}},
-		stream.Record{Headers: []stream.Header{named}})
+		stream.Record{Key: []byte("a"), Value: []byte("a"), Headers: []stream.Header{options[0], options[1], typed, named}},
+		stream.Record{Key: []byte("id"), Headers: []stream.Header{options[0], options[1], typed, named}},
+		stream.Record{Headers: []stream.Header{typed, named}})
 	kit.Eq(t, "the caller's header", options[2].Key, "spare")
 
 	kit.Says(t, errOf(flow.Record(nil, "")), stream.ErrInvalidConfig, "no Topic")

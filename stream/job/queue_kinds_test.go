@@ -170,7 +170,9 @@ func TestJobThatIsSetAsideCanBeChanged(t *testing.T) {
 		kit.Must(newKind.Enqueue(r.Context(), r.q, "replaced", stream.JobID("id"), stream.Replace(time.Second)))(r)
 		r.enqueueKind(newKind, "a1", "a2")
 		kit.Advance(time.Minute)
-		kit.Must(oldKind.Enqueue(r.Context(), r.q, "replacement", stream.JobID("id"), stream.Replace(time.Second)))(r)
+		renamed := oldKind
+		renamed.FormerNames = []string{newKind.Name}
+		kit.Must(renamed.Enqueue(r.Context(), r.q, "replacement", stream.JobID("id"), stream.Replace(time.Second)))(r)
 		kit.Advance(2 * time.Second)
 		r.wantEvents("replacement")
 		ready := stream.JobFilter{States: []stream.JobState{stream.JobReady}}

@@ -24,11 +24,14 @@ import (
 	"github.com/runnelmq/runnel/internal/queue/timeline"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cron"
 )
 
 // Finding is a job that the handlers of a Queue cannot take over as it is, or whose undos they cannot run.
 type Finding struct {
 	Job stream.Job
+	// Schedule is the name of a stored job of a cron.Scheduler, or "". Job then has only the record that each tick enqueues.
+	Schedule string
 	// Call is the call at which the problem shows, as the name of its note, such as "step:reserve". It is "" if no call is involved.
 	Call string
 	// Err says what is wrong. It matches ErrUnknownKind for a kind without a handler, and ErrWrongType for arguments or a saved value
@@ -38,20 +41,23 @@ type Finding struct {
 
 // String names the job and what is wrong with it.
 func (f Finding) String() string {
+	if f.Schedule != "" {
+		return fmt.Sprintf("schedule %q of kind %.255q: %v", f.Schedule, kindOf(f.Job.Headers), f.Err)
+	}
 	return fmt.Sprintf("job %q of kind %.255q at %s-%d offset %d: %v", f.Job.ID, lastHeader(f.Job.Headers, stream.HeaderKind), f.Job.Topic,
 		f.Job.Partition, f.Job.Offset, f.Err)
 }
 
 var openStates = []stream.JobState{stream.JobReady, stream.JobScheduled, stream.JobHeld, stream.JobInWork, stream.JobRetrying}
 
-// Rehearse tries the handlers on all open jobs, and yields each job that they could not continue. Call it after Kind.Handle. It changes
-// no job, and works while other instances run them. In a test on a restored backup, fail on any finding. In production only log the
-// findings: one job with bad data, such as a signal of a wrong type, must not keep your program from starting.
+// Rehearse tries the handlers on all open jobs and stored schedules, and yields each that they could not continue. Call it after
+// Kind.Handle. It changes no job, and works while other instances run them. In a test on a restored backup, fail on any finding. In
+// production only log the findings: one job with bad data, such as a signal of a wrong type, must not keep your program from starting.
 //
 // Rehearse checks the kind and the arguments of each job. It also replays each workflow, with a cancelled context, and stops it with an
 // error at its last saved call. No step's function is called, but the code between the calls runs, as in any replay. The replay finds
 // saved values that do not fit, and a new or renamed call that comes before saved ones. It has these limits:
-//   - A new call on another goroutine is no finding.
+//   - A new call on another goroutine is no finding. Nor is a step with Retry.RunInOldJobs, or what comes after that.
 //   - A handler that gives up because its context has ended is no finding, but is logged.
 //   - If an earlier Runnel has saved a job's steps without events in its timeline, a step inside another step is reported as missed.
 //
@@ -86,8 +92,35 @@ func (q *Queue) Rehearse(ctx context.Context) iter.Seq2[Finding, error] {
 				return
 			}
 		}
-		undos.run(ctx, yield)
+		if q.rehearseSchedules(ctx, yield) {
+			undos.run(ctx, yield)
+		}
 	}
+}
+
+// rehearseSchedules checks the kind and the arguments of the stored schedules that enqueue jobs for this queue. It reports whether the
+// caller wants more.
+func (q *Queue) rehearseSchedules(ctx context.Context, yield func(Finding, error) bool) (more bool) {
+	if hidden.Of(q.jobs).Backend == nil { // the list of jobs has failed
+		return true
+	}
+	for status, err := range cron.List(ctx, hidden.Of(q).Client) {
+		var finding Finding
+		switch {
+		case errors.Is(err, kafka.ErrAccessDenied): // the schedules of another program
+			continue
+		case err != nil:
+			err = fmt.Errorf("the schedules: %w", err)
+		case status.Scheduler != "" && slices.Contains(q.config.Topics, status.Topic):
+			record := stream.Record{Topic: status.Topic, Key: status.Key, Value: status.Value, Headers: status.Headers}
+			finding = q.rehearse(&rehearsal{job: stream.Job{Record: record}})
+			finding.Schedule = status.Name
+		}
+		if (finding.Err != nil || err != nil) && !yield(finding, err) {
+			return false
+		}
+	}
+	return true
 }
 
 // hasContinued reports whether a job has begun a further round since it was listed.
@@ -201,9 +234,9 @@ func (q *Queue) rehearse(r *rehearsal) Finding {
 	switch {
 	case finding.Err != nil || r.mu.isOver || r.mu.hasWaited || missed == "":
 	case r.hasSucceeded:
-		finding = Finding{r.job, missed, fmt.Errorf("the handler succeeds without coming to %q, which the job has saved", missed)}
+		finding = Finding{Job: r.job, Call: missed, Err: fmt.Errorf("the handler succeeds without coming to %q, which the job has saved", missed)}
 	case !errors.Is(err, context.Canceled) && !kafka.UsesNoAttempt(err):
-		finding = Finding{r.job, missed, fmt.Errorf("the handler fails before %q, which the job has saved: %v", missed, err)}
+		finding = Finding{Job: r.job, Call: missed, Err: fmt.Errorf("the handler fails before %q, which the job has saved: %v", missed, err)}
 	case q.isFirstWarning(string(kind), "rehearsal"):
 		q.logger.Warn("handler gives up in a rehearsal before its last saved call, so the rest is not checked; use its context only in steps",
 			"queue", q.config.Group, "kind", string(kind), "id", r.job.ID, "error", err)
@@ -266,7 +299,7 @@ func (r *rehearsal) enter(c *call) error {
 	case !c.isNew():
 		r.mu.reached[c.note] = true
 		return nil
-	case !isInOrder:
+	case !isInOrder || c.runsInOldJobs: // what follows depends on its outcome
 		r.mu.hasWaited = true
 	case !r.mu.isOver && !r.mu.hasWaited:
 		r.find(c.note, fmt.Errorf("%q is new, and would run although the job has got as far as %q", c.note, cmp.Or(r.last, r.firstMissed())))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/callnote"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 	"github.com/runnelmq/runnel/stream"
@@ -65,7 +66,8 @@ func (j *jobCopy) Saved(name string) ([]byte, bool, error) {
 }
 
 func (j *jobCopy) Recall(string) (m client.Memory, _ error) {
-	m.Reached = math.MaxInt64 // all of it is a replay
+	m.Reached = math.MaxInt64        // all of it is a replay
+	m.Waivers = kafka.WaivesNewSteps // the rehearsal looks for those itself
 	for _, name := range slices.Sorted(maps.Keys(j.notes)) {
 		m.Notes = append(m.Notes, client.SavedNote{Name: name, Value: client.NonNil(j.notes[name])})
 	}

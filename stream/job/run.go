@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -21,9 +22,12 @@ type handlerRun struct {
 	ctx      context.Context // the handler's
 	queue    *Queue
 	kind     string
-	retry    Retry // the kind's
+	build    func() int64 // see buildOf; nil if the application has made the Job
+	retry    Retry        // the kind's
 	delivery *stream.Delivery
-	watcher  watcher // nil outside rehearsals and tests
+	place    ledger.Place // of the job, even if the handler changes the delivery
+	timeout  time.Time    // when the kind's Timeout is over; zero: it has none
+	watcher  watcher      // nil outside rehearsals and tests
 
 	calls atomic.Pointer[attempt] // nil before the first call, since it is large and most handlers make none
 }
@@ -58,10 +62,12 @@ func (c runContext) Value(key any) any {
 // run calls the handler, and returns what becomes of the job.
 func (r *handlerRun) run(ctx context.Context, handler func(context.Context) error) (err error) {
 	number := r.delivery.Attempt // the handler may change the field
+	r.place = ledger.Place{Topic: r.delivery.Topic, Partition: r.delivery.Partition, Offset: r.delivery.Offset}
 	whole := ctx
 	if r.retry.Timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.retry.Timeout)
+		r.timeout = time.Now().Add(r.retry.Timeout)
+		ctx, cancel = context.WithDeadline(ctx, r.timeout)
 		defer cancel()
 	}
 	r.ctx = ctx
@@ -122,8 +128,8 @@ func (r *handlerRun) outcome(err error, number int) error {
 		return stream.Reject(err)
 	}
 
-	if _, hasDelay := stream.DelayOf(err); r.retry.Backoff != nil && !hasDelay {
-		err = stream.RetryAfter(r.backoff(nil, number), err)
+	if r.retry.Backoff != nil {
+		err = &kafka.Delayed{Delay: r.delayAfter(err, nil, number), HasBackoff: true, Err: err}
 	}
 	if r.queue.exceedsMaxAttempts(r.retry.MaxAttempts) {
 		err = kafka.Extend(err)
@@ -131,13 +137,17 @@ func (r *handlerRun) outcome(err error, number int) error {
 	return err
 }
 
-// backoff returns the delay after a failed attempt: by a step's function, or else by the kind's or the queue's.
-func (r *handlerRun) backoff(ofStep func(int) time.Duration, number int) time.Duration {
+// delayAfter returns the delay after an attempt that has failed with err. The backoff is a step's function, or else the kind's or the
+// queue's.
+func (r *handlerRun) delayAfter(err error, ofStep func(int) time.Duration, number int) time.Duration {
 	b := client.JobBackoff{Logger: r.queue.logger, Queue: r.queue.config.Group}
 	for _, b.Custom = range []func(int) time.Duration{ofStep, r.retry.Backoff, r.queue.config.Backoff} {
 		if b.Custom != nil {
 			break
 		}
+	}
+	if own, hasOwn := stream.DelayOf(err); hasOwn {
+		return b.AtLeast(own, number)
 	}
 	return b.Delay(number)
 }
@@ -153,7 +163,7 @@ func (q *Queue) exceedsMaxAttempts(attempts int) bool {
 
 // logOutcome logs a job's first failure and its death. What a handler returns after the queue has cut it short does not count.
 func (q *Queue) logOutcome(ctx context.Context, kind string, d *stream.Delivery, number int, err error) {
-	if err == nil || (kafka.UsesNoAttempt(err) && !stream.IsRejection(err)) || ctx.Err() == context.Canceled ||
+	if err == nil || (kafka.UsesNoAttempt(err) && !stream.IsRejection(err)) || client.IsInterrupted(ctx) ||
 		errors.Is(err, stream.ErrLeaseLost) {
 		return
 	}

@@ -19,7 +19,6 @@ func (*forgetful) Save(context.Context, client.Note, []stream.Record) error { re
 // A handler without calls costs only its Job.
 func TestAllocationsOfAnAttempt(t *testing.T) {
 	kit.CountsExactAllocations(t)
-	q := &Queue{}
 	kind := &Kind[struct{ Count int }]{Name: "count"}
 	d := &stream.Delivery{Value: []byte(`{"Count":1}`)}
 	hidden.Of(d).Bind(d, "jobs", &forgetful{jobCopy{now: time.Now}})
@@ -32,7 +31,10 @@ func TestAllocationsOfAnAttempt(t *testing.T) {
 			}
 			return nil
 		}
-		return testing.AllocsPerRun(100, func() { kit.Check(t, kind.run(t.Context(), q, d, nil, handler)) })
+		q := &Queue{}
+		kit.Check(t, register(q, kind, handler))
+		run := kit.Must(q.handlerOf([]byte(kind.Name)))(t)
+		return testing.AllocsPerRun(100, func() { kit.Check(t, run(t.Context(), q, d, nil)) })
 	}
 	kit.Eq(t, "without calls", allocationsWith(), 1)
 	kit.Eq(t, "for a further step", allocationsWith("a", "b")-allocationsWith("a"), 9)

@@ -8,8 +8,7 @@ import (
 	"github.com/runnelmq/runnel/stream"
 )
 
-// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that job. The job may be of another
-// Kind, since an id applies to all kinds.
+// Ticket names an enqueued job. If Duplicate is set, another job had the id, and the ticket names that job.
 type Ticket struct {
 	stream.Ticket
 	// Queue is where Wait and Result look. To use a ticket after a restart, store the stream.Ticket and set Queue again.

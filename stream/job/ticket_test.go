@@ -102,20 +102,6 @@ func TestForgottenResultIsNoEmptyOne(t *testing.T) {
 	})
 }
 
-func TestDuplicateOfAnotherKind(t *testing.T) {
-	withRig(t, job.Config{}, func(r *rig) {
-		kit.Eq(r, "kind", r.enqueue("order-7").Kind, "flow")
-		r.enqueue("order-7")
-		ticket := kit.Must(square.Enqueue(r.Context(), r.q, 2, stream.JobID("order-7")))(r)
-		kit.Eq(r, "kind of the job that has the id", ticket.Kind, "flow")
-		r.wantLog(1, "another kind")
-		r.wantLog(1, "kind=square", "id=order-7", "other_kind=flow")
-
-		r.run(func(ctx ctxType, j *textJob) error { return j.Finish(ctx, "invoiced") })
-		kit.Eq(r, "result", kit.Must(job.Result[string](r.Context(), ticket))(r), "invoiced")
-	})
-}
-
 func TestTicketLeadsToItsSuccessorAndNoFurther(t *testing.T) {
 	withRig(t, job.Config{}, func(r *rig) {
 		enqueue := func(name string) job.Ticket {

@@ -35,6 +35,9 @@ type Retry struct {
 	// not save them. The context still ends at Timeout and at the deadline of ctx, after the DrainTimeout of a stop, and if the lease is
 	// lost.
 	RunToEnd bool
+	// RunInOldJobs lets a step that a release has added run in the jobs that had got past its place before; see ErrNewStep. Do not set it
+	// for a step that has been renamed, which would run a second time.
+	RunInOldJobs bool
 }
 
 // StepError is the failure of a step that has no attempt left. Try returns it as a *StepError.
@@ -63,7 +66,7 @@ func (e *StepError) Error() string {
 // job keeps the slot of its key. Like any wait, it first lets the steps on other goroutines end. The error of fn decides what happens
 // next:
 //   - stream.Reject fails the step for good.
-//   - stream.RetryAfter chooses the delay.
+//   - stream.RetryAfter chooses the delay. After five retries, the backoff applies if that is longer.
 //   - stream.Snooze waits without using one of the step's attempts.
 //   - Abort ends the whole job.
 //
@@ -76,11 +79,14 @@ func (e *StepError) Error() string {
 // ended. If ctx ends while fn runs, its value is still saved, unless the job has been cancelled, replaced or given back to the queue. If
 // the handler itself cancels ctx, as an errgroup does, the step has failed for good. fn may call Try, but none of the other calls.
 //
+// After a change of the program, a new step before the job's last saved call fails the attempt with ErrNewStep, and does not run. That is
+// checked only on the handler's own goroutine. Any other executable file or handler function counts as a change.
+//
 // The returned value is decoded from its saved JSON, which may have at most 1 MiB. T may gain fields, which are zero in old jobs. If it
 // lacks a field that is stored and not zero, the attempt fails with ErrWrongType. To remove or rename a field, give T an UnmarshalJSON
 // method. If a MarshalJSON method returns stream.RetryAfter, Try waits and encodes the value again, without calling fn again.
 func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
-	c, err := begin(ctx, callnote.Step, name)
+	c, err := begin(ctx, callnote.Step, name, r.RunInOldJobs)
 	if err != nil {
 		return value, err
 	}
@@ -204,16 +210,13 @@ func (t *try) isLast(attempt int) bool {
 // invoke calls fn. A panic becomes its error.
 func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err error) {
 	scope := ctx
-	if t.retry.Timeout > 0 {
-		var cancel context.CancelFunc
-		scope, cancel = context.WithTimeout(scope, t.retry.Timeout)
-		defer cancel()
-	}
+	var end func()
 	if t.hasShield && !sabotage.On(sabotage.CancelCutsStep) {
-		var end func()
 		scope, end = t.shield(scope)
-		defer end()
+	} else {
+		scope, end = t.withTimeouts(scope)
 	}
+	defer end()
 
 	hasReturned := false
 	defer func() {
@@ -238,6 +241,19 @@ func (t *try) invoke(ctx context.Context, fn func(context.Context) error) (err e
 	return err
 }
 
+// withTimeouts returns a context that ends at the step's Timeout and at that of its kind. A context that ends earlier, at the job's
+// NotAfter, does not keep them, so a shield has to set them again.
+func (t *try) withTimeouts(ctx context.Context) (_ context.Context, end func()) {
+	deadline := t.timeout
+	if own := time.Now().Add(t.retry.Timeout); t.retry.Timeout > 0 && (deadline.IsZero() || own.Before(deadline)) {
+		deadline = own
+	}
+	if current, ok := ctx.Deadline(); deadline.IsZero() || (ok && !deadline.Before(current)) {
+		return ctx, func() {}
+	}
+	return context.WithDeadline(ctx, deadline)
+}
+
 // hasTimedOut reports whether the function of a step, which has returned err, has failed with a timeout or after that of its context.
 func hasTimedOut(ctx context.Context, err error) bool {
 	return err != nil && (ctx.Err() == context.DeadlineExceeded || isTimeout(err))
@@ -255,8 +271,8 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	isLast := t.isLast(t.state.Attempts + 1)
 	hasContextEnded := ctx.Err() == context.DeadlineExceeded || (ctx.Err() != nil && (!t.hasShield || t.hasSeenCancel))
 	hasInnerCallEnded := t.decisionInStep(t.outermost()) != nil && (errors.Is(err, t.decision()) || kafka.UsesNoAttempt(err))
-	isCutOff := t.ctx.Err() == context.Canceled || (hasContextEnded && t.decision() != nil) || hasInnerCallEnded
-	delay, hasDelay := stream.DelayOf(err)
+	isCutOff := client.IsInterrupted(t.ctx) || (hasContextEnded && t.decision() != nil) || hasInnerCallEnded
+	delay, _ := stream.DelayOf(err)
 	switch {
 	case isCutOff && !isLast: // the queue or another call has ended it, which says nothing about the step
 		if t.hasTimedOut { // the attempt ends in a wait, so only the timeline can show the error
@@ -286,9 +302,7 @@ func (t *try) afterFailure(ctx context.Context, err error) error {
 	if t.state.Attempts == 1 {
 		t.queue.logger.Warn("step has failed, and is tried again", t.logAttrs("step", t.name, "error", err)...)
 	}
-	if !hasDelay {
-		delay = t.backoff(t.retry.Backoff, t.state.Attempts)
-	}
+	delay = t.delayAfter(err, t.retry.Backoff, t.state.Attempts)
 	return t.retryAfter(ctx, delay, fmt.Errorf("step %.100q, attempt %d: %s", t.name, t.state.Attempts, t.state.Error))
 }
 

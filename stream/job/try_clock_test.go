@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -125,4 +126,77 @@ func TestStoredBackoffFromTheFutureIsOver(t *testing.T) {
 		})
 		r.wantJob("a", stream.JobFinished, 2, "")
 	})
+}
+
+// Each job of the id ends after a further step back, and the lookups follow the order of the ends. (F8)
+func TestStepBackOfTheClockChangesNoOrder(t *testing.T) {
+	for _, step := range []time.Duration{5 * time.Second, 2 * time.Hour} {
+		for _, restarts := range []bool{false, true} {
+			t.Run(fmt.Sprint(step, ", restarts: ", restarts), func(t *testing.T) {
+				withClockRig(t, func(r *rig, setSkew func(time.Duration)) {
+					handler := func(ctx ctxType, j *textJob) error {
+						r.record(j.Args)
+						if j.Args[0] == '-' && r.count(j.Args) == 1 {
+							return stream.Reject(errors.New(j.Args))
+						}
+						return j.Finish(ctx, j.Args)
+					}
+					r.run(handler)
+					for i, args := range []string{"a", "-b", "c", "d", "-e", "-f"} {
+						setSkew(-time.Duration(i) * step)
+						if restarts {
+							r.powerCut()
+							r.run(handler)
+						}
+						r.enqueueAgain("order", args)
+						got, err := job.ResultOf[string](r.Context(), r.q, "order")
+						if args[0] == '-' {
+							kit.Says(r, err, job.ErrDead, args)
+						} else {
+							kit.Eq(r, "result", got, args)
+						}
+					}
+					r.retryAll(1)
+					r.wantResult("order", "-f")
+				})
+			})
+		}
+	}
+}
+
+// (G8)
+func TestJobThatHasWokenDoesNotWaitForThatTimeAgain(t *testing.T) {
+	for _, stage := range []string{"retrying", "ready"} {
+		t.Run(stage, func(t *testing.T) {
+			withClockRig(t, func(r *rig, setSkew func(time.Duration)) {
+				kit.Check(r, r.q.Close(r.Context()))
+				r.config.Queue.PerKey = 1
+				r.open()
+				keyed := job.Kind[string]{Name: "keyed", Key: func(string) string { return "key" }}
+				keyed.Handle(r.q, func(ctx ctxType, j *textJob) error {
+					if j.Args == "sleeper" {
+						if _, err := job.Await[int](ctx, "go", time.Minute); !errors.Is(err, job.ErrNoSignal) {
+							return err
+						}
+						if err := job.Sleep(ctx, "rest", time.Minute); err != nil {
+							return err
+						}
+					}
+					return errOf(r.try(ctx, j.Args, job.Retry{Backoff: func(int) time.Duration { return time.Minute }}, failFirst(1)))
+				})
+				r.start()
+				kit.Must(keyed.Enqueue(r.Context(), r.q, "sleeper", stream.JobID("sleeper")))(r)
+				kit.Advance(90 * time.Second)
+				if stage == "ready" {
+					kit.Check(r, r.q.Jobs().Pause(r.Context()))
+				}
+				kit.Advance(time.Minute)
+				kit.Must(keyed.Enqueue(r.Context(), r.q, "next"))(r)
+				setSkew(-2 * time.Hour)
+				kit.Check(r, r.q.Jobs().Resume(r.Context()))
+				kit.Advance(5 * time.Minute)
+				r.wantEvents("sleeper sleeper next next")
+			})
+		})
+	}
 }

@@ -22,15 +22,16 @@ import (
 //
 //   - No undo runs when the job succeeds, enqueues a next round with Finish, dies, or is removed. A child that succeeds hands its undos to
 //     its parent, or runs them if the parent has been cancelled meanwhile.
+//   - If the next call is All, the undos reverse its children. They then free the ids of those children, despite DedupWindow.
 //   - An undo is late if a later job with its workflow's id has not waited for it, so it could reverse that job's work. A late undo runs
 //     only if its record contains a token, and does not otherwise contain the id. Any other is held for an operator; see
 //     stream.QueueConfig.HoldLateUndos.
-//   - A dead undo, or one that its topic refuses, is logged and blocks the remaining undos. Run it again or cancel it.
+//   - A dead undo, or one that its topic refuses, is logged and blocks the remaining undos. Run it again, or cancel it by its kind.
 //
 // The records come from Kind.Record, have at most 1 MiB together, and their topics must be the queue's. Only the records of the first
 // attempt count. Return the error of Undo.
 func Undo(ctx context.Context, name string, records ...stream.Record) (err error) {
-	c, err := begin(ctx, callnote.Undo, name)
+	c, err := begin(ctx, callnote.Undo, name, false)
 	if err != nil {
 		return err
 	}

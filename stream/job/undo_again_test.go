@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -153,5 +154,95 @@ func TestChildThatIsNotUndoneKeepsItsID(t *testing.T) {
 		r.run(r.trip)
 		r.wantResult("trip", "booked")
 		kit.Eq(r, "duplicate", r.enqueue("hotel").Duplicate, true)
+	})
+}
+
+// The hotel has no undo of its own: the trip's undo reverses it. Nothing reverses the bonus.
+func TestUndoFreesTheIDsOfTheChildrenOfItsNextCall(t *testing.T) {
+	all := func(r *rig, ctx ctxType, id string) error { return errOf(job.All[struct{}](ctx, id, r.child(id))) }
+	inOrder := func(r *rig, ctx ctxType) error {
+		return cmp.Or(all(r, ctx, "gift"), r.undo(ctx, "release", "hotel"), all(r, ctx, "hotel"), all(r, ctx, "bonus"))
+	}
+	for name, c := range map[string]struct {
+		book  func(r *rig, ctx ctxType) error
+		again func(r *rig)
+	}{
+		"replaced": {inOrder, func(r *rig) { r.replace("trip") }},
+		"cancelled before a power cut": {inOrder, func(r *rig) {
+			r.cancel(stream.JobFilter{ID: "trip"}, 1)
+			r.powerCut()
+			r.enqueue("trip")
+		}},
+		"a step in a branch follows an undo": {func(r *rig, ctx ctxType) error {
+			if err := cmp.Or(all(r, ctx, "gift"), r.undo(ctx, "release", "hotel"), all(r, ctx, "hotel"), r.undo(ctx, "return", "car")); err != nil {
+				return err
+			}
+			booked := make(chan error)
+			go func() { booked <- errOf(r.step(ctx, "book")) }()
+			return cmp.Or(<-booked, all(r, ctx, "bonus"))
+		}, func(r *rig) { r.replace("trip") }},
+		"in branches": {func(r *rig, ctx ctxType) (err error) {
+			var branches sync.WaitGroup
+			var hotelErr error
+			undone, rewarded := make(chan struct{}), make(chan struct{})
+			branches.Go(func() {
+				hotelErr = r.undo(ctx, "release", "hotel")
+				close(undone)
+				<-rewarded
+				hotelErr = cmp.Or(hotelErr, all(r, ctx, "hotel"))
+			})
+			branches.Go(func() {
+				<-undone
+				err = cmp.Or(all(r, ctx, "gift"), all(r, ctx, "bonus"))
+				close(rewarded)
+			})
+			branches.Wait()
+			return cmp.Or(err, hotelErr)
+		}, func(r *rig) { r.replace("trip") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := job.Config{Topic: stream.TopicConfig{Partitions: 3}, Queue: stream.QueueConfig{DedupWindow: time.Hour}}
+			withRig(t, config, func(r *rig) {
+				run := func() {
+					r.handleRefunds()
+					r.run(func(ctx ctxType, j *textJob) error {
+						if j.ID != "trip" {
+							r.record(j.ID)
+							return nil
+						}
+						return cmp.Or(c.book(r, ctx), job.Sleep(ctx, "travel", time.Minute), j.Finish(ctx, "booked"))
+					})
+				}
+				r.enqueue("trip")
+				run()
+				kit.Advance(10 * time.Second)
+				r.deploy()
+				c.again(r)
+				run()
+				r.wantResult("trip", "booked")
+				r.wantEventsOf("hotel", "hotel <hotel hotel> hotel")
+				r.wantEventsOf("gift", "gift")
+				r.wantEventsOf("bonus", "bonus")
+			})
+		})
+	}
+}
+
+func TestChildThatSucceedsAfterItsParentsUndoKeepsNoID(t *testing.T) {
+	withRig(t, job.Config{Queue: stream.QueueConfig{DedupWindow: time.Hour}}, func(r *rig) {
+		r.handleRefunds()
+		r.enqueue("trip")
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.ID == "hotel" {
+				return cmp.Or(errOf(r.step(ctx, "hotel")), job.Sleep(ctx, "confirm", 20*time.Second))
+			}
+			return cmp.Or(r.undo(ctx, "release", "hotel"), errOf(job.All[struct{}](ctx, "book", r.child("hotel"))), j.Finish(ctx, "booked"))
+		})
+		kit.Advance(time.Second)
+		r.cancel(stream.JobFilter{ID: "trip"}, 1)
+		kit.Advance(time.Minute)
+		r.enqueue("trip")
+		r.wantResult("trip", "booked")
+		r.wantEvents("hotel <hotel hotel> hotel")
 	})
 }

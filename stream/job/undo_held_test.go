@@ -252,3 +252,19 @@ func TestRevivedJobDoesNotWaitForUndosThatWillBeHeld(t *testing.T) {
 		kit.Eq(r, "tries to ship", r.count("ship 2"), 2)
 	})
 }
+
+// A script cancels all dead jobs twice. The first run holds the late undos of a dead order.
+func TestCancelSparesDeadUndosUnlessItNamesThem(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.record("ship 2") // so it does not die
+		r.dieFirst()
+		r.enqueueAgain("order", "2")
+		r.cancel(deadJobs, 1)
+		kit.Advance(time.Minute)
+		held := len(r.list(heldUndos))
+		kit.Eq(r, "held undos", held, 2)
+		r.cancel(deadJobs, 0)
+		r.cancel(stream.JobFilter{Error: "undo"}, 0)
+		r.cancel(heldUndos, held)
+	})
+}

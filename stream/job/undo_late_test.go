@@ -147,53 +147,25 @@ func (r *rig) skipUndos(change backend.Change, id string) {
 }
 
 // The old handler goes on for a minute, and the next job of its id starts at once, since no undo is left to run.
-func TestNextJobWaitsOnlyForUndos(t *testing.T) {
-	for name, c := range map[string]struct {
-		begin   func(r *rig, ctx ctxType) error
-		stop    func(r *rig)
-		isChild bool
-	}{
-		"a parent in a queue without undos": {
-			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {}, false,
-		},
-		"a child with children in a queue without undos": {
-			func(r *rig, ctx ctxType) error { return errOf(job.All[int](ctx, "all", r.squareOf(2))) }, func(*rig) {}, true,
-		},
-		"a tree of one job whose undos are skipped": {
-			func(r *rig, ctx ctxType) error { return r.undo(ctx, "release", "a") },
-			func(r *rig) { r.skipUndos(backend.CancelTreeWithoutUndo, "order") }, false,
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withRig(t, job.Config{Workers: 4}, func(r *rig) {
-				if c.isChild {
-					r.enqueue("top")
-				} else {
-					r.enqueue("order")
-				}
-				r.run(func(ctx ctxType, j *textJob) error {
-					if j.ID == "top" {
-						return errOf(job.All[struct{}](ctx, "all", r.child("order")))
-					}
-					if j.Args == "new" {
-						r.record("new")
-						return nil
-					}
-					if err := c.begin(r, ctx); err != nil {
-						return err
-					}
-					time.Sleep(time.Minute)
-					r.record("old")
-					return nil
-				})
-				kit.Advance(time.Second)
-				c.stop(r)
-				r.replace("order")
-				kit.Advance(time.Minute)
-				r.wantEvents("new old")
-			})
+func TestNextJobDoesNotWaitForAJobWhoseUndosAreSkipped(t *testing.T) {
+	withRig(t, job.Config{Workers: 4}, func(r *rig) {
+		r.enqueue("order")
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "new" {
+				r.record("new")
+				return nil
+			}
+			err := r.undo(ctx, "release", "a")
+			time.Sleep(time.Minute)
+			r.record("old")
+			return err
 		})
-	}
+		kit.Advance(time.Second)
+		r.skipUndos(backend.CancelTreeWithoutUndo, "order")
+		r.replace("order")
+		kit.Advance(time.Minute)
+		r.wantEvents("new old")
+	})
 }
 
 func TestChildOfADeadParentThatIsReplacedIsUndone(t *testing.T) {

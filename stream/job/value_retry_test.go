@@ -84,6 +84,7 @@ func TestCodecThatAsksForARetryKillsNoJob(t *testing.T) {
 			}
 		}
 		r.wantEvents("step step")
+		kit.Advance(3 * time.Hour)
 		r.wantJob("hopeless", stream.JobDead, 10, "the registry is away")
 	})
 }

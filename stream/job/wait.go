@@ -12,7 +12,7 @@ import (
 
 // beginWait is begin for a call that may suspend the job. The note is zero if there is none yet.
 func beginWait(ctx context.Context, verb, name string) (c *call, note callnote.Wait, err error) {
-	if c, err = begin(ctx, verb, name); err != nil {
+	if c, err = begin(ctx, verb, name, false); err != nil {
 		return nil, note, err
 	}
 	switch {

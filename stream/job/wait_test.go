@@ -148,7 +148,7 @@ func TestAllReportsEveryEnd(t *testing.T) {
 		later := stream.NotBefore(time.Now().Add(30 * day))
 		children := []stream.Record{
 			r.squareOf(3), r.squareOf(-1), r.squareOf(1, later, stream.JobID("cancelled")),
-			r.squareOf(1, later, stream.JobID("replaced")), r.squareOf(1, stream.JobID("a")), r.squareOf(1, later),
+			r.squareOf(1, later, stream.JobID("replaced")), r.child("a"), r.squareOf(1, later),
 		}
 		children[5].Topic = "doomed"
 		ended := make(chan []job.Outcome[int], 1)
@@ -237,7 +237,7 @@ func TestTenThousandChildren(t *testing.T) {
 		r.enqueue("a")
 		r.wantResult("a", fmt.Sprint(len(children)))
 		kit.Eq(r, "at most two runs", len(r.events) <= 2, true)
-		kit.Eq(r, "the caller's headers", len(children[0].Headers), 1)
+		kit.Eq(r, "the caller's headers", len(children[0].Headers), 2)
 	})
 }
 

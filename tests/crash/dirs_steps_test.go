@@ -28,7 +28,8 @@ func TestOldStepValues(t *testing.T) {
 		// The error of a call decides the attempt, so the handler need not return it.
 		charge, _ := job.Try(ctx, "charge", job.Retry{}, func(context.Context) (receipt, error) { return receipt{ID: "again"}, nil })
 		token, _ := job.Try(ctx, "token", job.Retry{}, func(context.Context) (string, error) { return "again", nil })
-		mail, _ := job.Try(ctx, "mail", job.Retry{}, func(context.Context) (string, error) { return "sent", nil })
+		// Nothing is stored of this step, so it counts as inserted.
+		mail, _ := job.Try(ctx, "mail", job.Retry{RunInOldJobs: true}, func(context.Context) (string, error) { return "sent", nil })
 		_, _ = job.Await[string](ctx, "go", 0)
 		return j.Finish(ctx, fmt.Sprintf("%v %t %s", charge, token == job.Token(ctx, "token"), mail))
 	})

@@ -196,7 +196,7 @@ func (a *flowAttempt) finish(ctx context.Context, j *job.Job[string], result str
 }
 
 func (a *flowAttempt) recordOf(j *flowJob) stream.Record {
-	record, err := a.world.kind(j.kind).Record(a.queue, j.name, j.headers()...)
+	record, err := a.world.kindToSend(j.kind).Record(a.queue, j.name, j.headers()...)
 	if err != nil {
 		panic(err)
 	}

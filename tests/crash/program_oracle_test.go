@@ -170,6 +170,13 @@ func (o *flowOracle) checkStart(j *flowJob) {
 		o.require(mayBeUnsaved || o.mayBeRevived(j, death.at-1), j, "start: a dead job runs")
 	}
 
+	// Only a cancel frees an id for a new job while the handler runs on.
+	isCancel := func(stop *flowOrder) bool { return stop.verb != orderReplace || stop.id != j.id }
+	for _, other := range o.line(j) {
+		holdsID := other != j && o.isRunning(other) && !o.events[other].has(finishBegins) && !slices.ContainsFunc(o.stopsOf(other), isCancel)
+		o.require(!holdsID, j, "succession: the job starts beside the handler that it replaces")
+	}
+
 	// An order also stops the later rounds of the jobs that it finds.
 	storedAt := o.events[j.firstRound].firstAt(jobStored)
 	for _, order := range o.ordersFor(j, storedAt, orderCancel, orderCancelTree, orderReplace, orderRetry) {

@@ -262,7 +262,7 @@ func (op *flowOperator) enqueue(id string, isReplacement bool) {
 
 	op.order(order, func(ctx context.Context, q *job.Queue) error {
 		op.process.observe(func(o *flowOracle) { o.recordOnce(j, jobSent) })
-		ticket, err := op.kind(j.kind).Enqueue(ctx, q, j.name, headers...)
+		ticket, err := op.kindToSend(j.kind).Enqueue(ctx, q, j.name, headers...)
 		if err == nil {
 			op.process.observe(func(o *flowOracle) {
 				stored := flowTicket{json: kit.Must(json.Marshal(ticket))(op), at: o.tick()}
@@ -297,7 +297,7 @@ func (op *flowOperator) sendOrStart(id string) {
 	order := &flowOrder{verb: orderSend, id: id, name: flowBoxes[0], value: fmt.Sprint("message", op.arrivals), start: start}
 	op.order(order, func(ctx context.Context, q *job.Queue) error {
 		op.process.observe(func(o *flowOracle) { o.recordOnce(start, jobSent) })
-		record := kit.Must(op.kind(start.kind).Record(q, start.name, start.headers()...))(op)
+		record := kit.Must(op.kindToSend(start.kind).Record(q, start.name, start.headers()...))(op)
 		return job.SendOrStart(ctx, q, record, order.name, "", order.value)
 	})
 }

@@ -122,6 +122,13 @@ func (w *flowWorld) kind(name string) job.Kind[string] {
 	return kind
 }
 
+// kindToSend is kind for a record. The kinds of workflows share ids, so they count as one kind.
+func (w *flowWorld) kindToSend(name string) job.Kind[string] {
+	kind := w.kind(name)
+	kind.FormerNames = flowKinds
+	return kind
+}
+
 // start runs the program.
 func (w *flowWorld) start() {
 	p := &flowProcess{world: w, client: w.eng, isGone: make(chan struct{})}

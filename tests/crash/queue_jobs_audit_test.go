@@ -215,7 +215,7 @@ func (m *jobsModel) checkListed(j *jobModel, job *stream.Job) {
 		wrong("G4")
 	case !strings.Contains(job.LastError, j.lastError):
 		wrong("G13")
-	case job.State == stream.JobScheduled && (j.hurried || overdue || !job.Due.Equal(j.due)):
+	case job.State == stream.JobScheduled && (j.started || j.hurried || overdue || !job.Due.Equal(j.due)):
 		wrong("G12")
 	case job.State == stream.JobRetrying && !j.retryAt.IsZero() && time.Now().After(j.retryAt):
 		wrong("G12")
@@ -283,8 +283,6 @@ func (m *jobsModel) checkLine(line []*jobModel) {
 			held = append(held, j)
 		case j.running || j.shown == stream.JobReady || j.shown == stream.JobRetrying:
 			others = append(others, j)
-		case j.shown == stream.JobScheduled && j.mayHaveStarted: // the clock has stepped back since
-			others = append(others, j)
 		}
 	}
 	if len(held) > 0 && len(others) < m.config.PerKey {
@@ -309,7 +307,11 @@ func (m *jobsModel) checkGet(id string, got *stream.Job) {
 		m.failJobs(fmt.Sprintf("G10: Get has forgotten an accepted job, and returns %v", got.State), peers...)
 		return
 	case slices.ContainsFunc(peers, isDead):
-		allowed = func(j *jobModel) bool { return isDead(j) && j.shown == got.State }
+		allowed = func(j *jobModel) bool {
+			return isDead(j) && j.shown == got.State && !slices.ContainsFunc(peers, func(other *jobModel) bool {
+				return isDead(other) && other.hasDiedAfter(j)
+			})
+		}
 	case got.State == 0:
 		return
 	}

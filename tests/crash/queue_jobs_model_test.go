@@ -149,6 +149,11 @@ func (j *jobModel) become(f fates) {
 	j.stored |= f
 }
 
+// hasDiedAfter reports whether j is known to have died in a later millisecond than other, whatever the wall clock has shown.
+func (j *jobModel) hasDiedAfter(other *jobModel) bool {
+	return !other.diedAt.IsZero() && j.diedAt.Sub(other.diedAt) > time.Millisecond
+}
+
 func later(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
@@ -257,7 +262,7 @@ func (m *jobsModel) onStart(d *stream.Delivery) *jobModel {
 		m.failJobs("G5: started before the end of its delay", j)
 	case m.paused:
 		m.failJobs("G11: started in a pause", j)
-	case !j.mayBeHurried && !j.sentLate && m.wall().Before(j.due):
+	case !j.mayBeHurried && !j.sentLate && m.wall().Before(j.due) && (!j.mayHaveStarted || j.peakSinceSent.Before(j.due)):
 		m.failJobs("G8: started before it is due", j)
 	case m.isBehindTxn(j):
 		m.failJobs("G2: started behind an open transaction", j)

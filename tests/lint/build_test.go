@@ -178,7 +178,9 @@ func TestBuildsOfTests(t *testing.T) {
 	if len(binaries) > maxTestBinaries {
 		t.Errorf("there are %d test binaries, and may be %d: put a few tests beside others", len(binaries), maxTestBinaries)
 	}
-	for _, p := range compiledAgain {
+	// Job imports cron to rehearse schedules, and the examples in cron's documentation need job.
+	const forExamples = module + "/stream/job [" + module + "/stream/cron.test]"
+	for _, p := range slices.DeleteFunc(compiledAgain, func(p string) bool { return p == forExamples }) {
 		t.Errorf("%s is compiled again: move the tests that import it to a folder tests below their package", p)
 	}
 }

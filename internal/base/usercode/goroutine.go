@@ -14,12 +14,12 @@ type Mark struct{ goroutine atomic.Int64 }
 
 // Set marks the calling goroutine until restore is called. Calls may nest.
 func (m *Mark) Set() (restore func()) {
-	earlier := m.goroutine.Swap(goroutineID())
+	earlier := m.goroutine.Swap(GoroutineID())
 	return func() { m.goroutine.Store(earlier) }
 }
 
 // TrySet marks the calling goroutine until Clear, and returns true. It returns false if a goroutine is marked already.
-func (m *Mark) TrySet() bool { return m.goroutine.CompareAndSwap(0, goroutineID()) }
+func (m *Mark) TrySet() bool { return m.goroutine.CompareAndSwap(0, GoroutineID()) }
 
 // Clear removes the mark.
 func (m *Mark) Clear() { m.goroutine.Store(0) }
@@ -30,11 +30,11 @@ func (m *Mark) IsSet() bool { return m.goroutine.Load() != 0 }
 // IsCurrent reports whether the calling goroutine is the marked one.
 func (m *Mark) IsCurrent() bool {
 	marked := m.goroutine.Load()
-	return marked != 0 && marked == goroutineID()
+	return marked != 0 && marked == GoroutineID()
 }
 
-// goroutineID returns the number at the head of the caller's stack trace: "goroutine 7 [running]:".
-func goroutineID() int64 {
+// GoroutineID returns the number at the head of the caller's stack trace: "goroutine 7 [running]:".
+func GoroutineID() int64 {
 	var buf [32]byte
 	head := buf[:runtime.Stack(buf[:], false)]
 	digits, _, _ := bytes.Cut(bytes.TrimPrefix(head, []byte("goroutine ")), []byte(" "))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/wheel"
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // MaxDelay caps leases and delays, so that sums of times do not overflow.
@@ -17,6 +18,8 @@ type Clock struct {
 	// These never change.
 	Began time.Time
 	Disk  *diskwatch.Watch // leases and estimates leave out its silences; it may be nil
+	// Asleep returns how much time the monotonic clock has missed while the host slept; see vfs.Asleep.
+	Asleep func() time.Duration
 
 	wall         func() int64
 	wheel        *wheel.Wheel
@@ -26,7 +29,7 @@ type Clock struct {
 // New returns a clock that begins now. wall returns ms since 1970. wallIsSteady reports whether the wall clock cannot step, so that
 // nothing has to watch it. If wallIsSteady is nil, the clock can step.
 func New(w *wheel.Wheel, wall func() int64, wallIsSteady func() bool) *Clock {
-	return &Clock{Began: time.Now(), wall: wall, wheel: w, wallIsSteady: wallIsSteady}
+	return &Clock{Began: time.Now(), Asleep: vfs.Asleep, wall: wall, wheel: w, wallIsSteady: wallIsSteady}
 }
 
 // Instant is one reading of both clocks.

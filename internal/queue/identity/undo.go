@@ -36,8 +36,29 @@ func mentions(text []byte, id string) bool {
 	if !containsDigest([]byte(id)) { // otherwise what looks like a token may be the id
 		text = withoutDigests(text)
 	}
+	if strings.Trim(id, digits) == "" {
+		return containsNumber(text, id)
+	}
 	quoted, _ := json.Marshal(id) // a string always has a JSON form
 	escapedAsHTML := quoted[1 : len(quoted)-1]
 	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(id)
 	return bytes.Contains(text, []byte(id)) || bytes.Contains(text, escapedAsHTML) || bytes.Contains(text, []byte(escaped))
+}
+
+const digits = "0123456789"
+
+// containsNumber reports whether a text has a number other than as a part of a longer one. So 17 is in 0017, but not in 1700 or in 17.5.
+func containsNumber(text []byte, number string) bool {
+	for from := 0; ; from++ {
+		i := bytes.Index(text[from:], []byte(number))
+		if i < 0 {
+			return false
+		}
+		from += i
+		before := bytes.TrimRight(text[:from], "0")
+		after := bytes.TrimPrefix(text[from+len(number):], []byte("."))
+		if !bytes.ContainsAny(before[max(len(before)-1, 0):], digits) && !bytes.ContainsAny(after[:min(len(after), 1)], digits) {
+			return true
+		}
+	}
 }

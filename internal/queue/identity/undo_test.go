@@ -25,6 +25,9 @@ func TestGoesByToken(t *testing.T) {
 		"id touches the token":   {id: "order-7", value: "order-7" + token},
 		"id as the key":          {id: "order-7", key: "order-7", value: token},
 		"id looks like a token":  {id: token, value: token},
+		"id in longer numbers":   {id: "17", value: token + ` 1700 2017 1017 17.50`, want: true},
+		"id after such a number": {id: "17", value: token + ` 1700 {"order":17}`},
+		"id with leading zeros":  {id: "17", value: token + ` order-0017.`},
 		"id escaped":             {id: `<"7">`, value: token + ` "<\"7\">"`},
 		"id escaped as HTML":     {id: "a&b", value: token + ` "a\u0026b"`},
 	} {

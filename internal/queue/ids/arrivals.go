@@ -70,8 +70,15 @@ func (a *arrivals) noteDisorder() {
 
 // nextEvent numbers a mark. The wall clock keeps the numbers rising even if the tables with the last ones are gone.
 func (a *arrivals) nextEvent(wall int64) int64 {
-	a.event = max(a.event+1, min(wall, rules.MaxDueMillis>>10)<<10)
+	a.event = max(a.event+1, firstEventAt(wall))
 	return a.event
+}
+
+// eventBits leaves room for the events of one millisecond.
+const eventBits = 10
+
+func firstEventAt(wall int64) int64 {
+	return min(max(wall, 0), rules.MaxDueMillis>>eventBits) << eventBits
 }
 
 // SetWatching tells the registry whether the queue calls NoteChange after each append.

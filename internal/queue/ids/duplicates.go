@@ -1,7 +1,6 @@
 package ids
 
 import (
-	"bytes"
 	"iter"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -58,39 +57,33 @@ func (r *Registry) ownerIn(t *ledger.Topic, id string) (idOwner, error) {
 	return r.ownerIn(t, id) // attaching may have ended the job
 }
 
-// IsDuplicate reports whether another job blocks the id of a record. rec is nil if the question is about a dead job that would be revived
-// now. If the job is no duplicate and willBeOpen is set, IsDuplicate also frees the id for it.
-func (r *Registry) IsDuplicate(p *ledger.Partition, id string, rec *records.Record, willBeOpen bool) (bool, error) {
+// Blocker returns the job that blocks the id of a record. Its Partition is nil if there is none. rec is nil if the question is about a
+// dead job that would be revived now. If nothing blocks the id and willBeOpen is set, Blocker also frees the id for the job.
+func (r *Registry) Blocker(p *ledger.Partition, id string, rec *records.Record, willBeOpen bool) (Claim, error) {
 	for owner, err := range r.ownersOf(id) {
 		if err != nil {
-			return false, err
+			return Claim{}, err
 		}
 		other := owner.partition
 		isItself := rec != nil && other == p && owner.Offset == rec.Offset // it is read again after a rewind
 		if !isItself {
-			blocks, err := r.isBlockedBy(p, other, id, &owner.Owner, rec)
-			if blocks && rec != nil {
-				r.core.NoteDuplicate(id, p.Key(rec.Offset), other.Key(owner.Offset))
-			}
-			if blocks || err != nil {
-				return blocks, err
+			if blocks, err := r.isBlockedBy(p, other, id, &owner.Owner, rec); err != nil {
+				return Claim{}, err
+			} else if blocks {
+				return owner.claim(id), nil
 			}
 		}
 		if !willBeOpen {
 			continue
 		}
 		if err := forget(other, id, owner.Owner); err != nil {
-			return false, err
+			return Claim{}, err
 		}
 	}
 	if rec == nil { // the caller has had the queue read its partitions
-		return false, nil
+		return Claim{}, nil
 	}
-	holder, isHeld := r.unreadHolder(p, id)
-	if isHeld {
-		r.core.NoteDuplicate(id, p.Key(rec.Offset), holder)
-	}
-	return isHeld, nil
+	return r.unreadHolder(p, id), nil
 }
 
 // forget frees an id for its next job. The old owner no longer needs to block earlier records, since the next job blocks them.
@@ -138,29 +131,6 @@ func HasOpenJob(p *ledger.Partition, id string, offset int64) (bool, error) {
 	return true, nil
 }
 
-// LogIfOtherKind warns if a duplicate has another kind than the job that blocks its id. A repeat of the same job is expected, but two
-// kinds with one id are a mistake.
-func (r *Registry) LogIfOtherKind(id string, duplicate *records.Record) {
-	kind, _ := duplicate.Header(kafka.HeaderKind)
-	if len(kind) == 0 {
-		return
-	}
-	for owner, err := range r.ownersOf(id) {
-		if err != nil || !owner.partition.Look() {
-			return
-		}
-		rec, ok := owner.partition.KnownRecordAt(owner.Offset)
-		if !ok {
-			continue
-		}
-		if other, _ := rec.Header(kafka.HeaderKind); !bytes.Equal(other, kind) {
-			r.queue.Drops.Warn("job is dropped as a duplicate of a job of another kind; an id applies to all kinds", "queue", r.queue.Name,
-				"kind", rules.KindName(kind), "id", id, "other_kind", rules.KindName(other))
-		}
-		return
-	}
-}
-
 // End remembers the id of an open job that has just ended, if the id can still make a record a duplicate. That is so within DedupWindow
 // after a success, and while records that arrived earlier are unread. The table has already freed the id.
 func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
@@ -187,6 +157,7 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 		r.arrivals.noteTime(q.Now.Wall)
 		r.arrivals.lastAccept = max(r.arrivals.lastAccept, ended)
 		p.NeedsMaintenance() // for its timer
+		keepKinds(p, job, ended)
 		noteIfUndoable(p, job, ended)
 	case len(r.arrivals.marked) > 0:
 		owner.List = jobtable.FreedIDs
@@ -195,29 +166,6 @@ func (r *Registry) End(p *ledger.Partition, job *jobtable.Job, e *rules.Event) {
 		return
 	}
 	p.Table.Remember(job.ID, owner)
-}
-
-// noteIfUndoable gives a child that has succeeded with undos a note of its id. The note goes wherever the undos go.
-func noteIfUndoable(p *ledger.Partition, job *jobtable.Job, accepted int64) {
-	if !job.Is(jobtable.IsChild) || !job.Is(jobtable.HasNotes) || !p.Queue.MayHaveUndos() {
-		return
-	}
-	if totals, _ := p.Table.NoteTotals(job.Offset); totals.Undos > 0 { // after an error, the id stays for DedupWindow
-		p.Table.SetNote(job.Offset, jobtable.NewAcceptedIDNote(job.ID, accepted))
-	}
-}
-
-// ForgetAccepted frees the id of a jobtable.AcceptedIDNote, unless another job has had it since.
-func (r *Registry) ForgetAccepted(n jobtable.Note) error {
-	for owner, err := range r.ownersOf(n.Name) {
-		if err != nil {
-			return err
-		}
-		if owner.List == jobtable.AcceptedIDs && bytes.Equal(n.Value, jobtable.NewAcceptedIDNote(n.Name, owner.Time).Value) {
-			return forget(owner.partition, n.Name, owner.Owner)
-		}
-	}
-	return nil
 }
 
 // ForgetExpired removes one id that can block no record any more.

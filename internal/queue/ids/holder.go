@@ -33,7 +33,10 @@ func (r *Registry) OpenHolder(id string) (Holder, error) {
 
 // DeadHolder returns the last dead job with an id that can still be revived.
 func (r *Registry) DeadHolder(id string) (Holder, error) {
-	versions, err := versionsOf(r.queue, id)
+	versions, err := lastVersions(r.queue, id, recentVersions)
+	if err == nil {
+		versions, err = revivable(versions)
+	}
 	for _, v := range slices.Backward(versions) {
 		if !r.queue.HasExpired(&v.job) {
 			return Holder{v.partition, v.job}, nil
@@ -58,7 +61,7 @@ func (r *Registry) HasNextHolder(id string, orDead bool) (bool, error) {
 		if owner, found, err := t.Owner(id); (found && owner.IsOpen()) || !orDead || err != nil {
 			return found && owner.IsOpen(), err
 		}
-		dead, err := t.DeadWithID(id)
+		dead, err := t.DeadBefore(id, jobtable.AfterAll, 1)
 		return len(dead) > 0, err
 	})
 	return t != nil, err

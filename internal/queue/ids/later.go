@@ -1,7 +1,10 @@
 package ids
 
 import (
+	"slices"
+
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -9,7 +12,7 @@ import (
 type FormerHolder struct {
 	ledger.Key
 	ID   string
-	Time int64 // at which it gave up the id, by the wall clock in ms
+	Time int64 // at which it gave up the id; see EndTime
 }
 
 // precedes reports whether another job of the id, which has ended at a time, is a later one. An older job that was revived can be.
@@ -64,21 +67,19 @@ func (f *FormerHolder) hasOpenJob(onlyBegun bool) (bool, error) {
 }
 
 func (f *FormerHolder) hasLaterDeadJob() (bool, error) {
-	dead, err := DeadJobsOf(f.Partition.Queue, f.ID)
-	for _, at := range dead {
-		job, err := at.Partition.Table.GetSingle(at.Offset)
-		if err != nil {
-			return false, err
-		}
-		if job.State.IsDead() && job.ID == f.ID && f.precedes(at, job.Time) {
-			return true, nil
-		}
-	}
-	return false, err
+	versions, err := lastVersions(f.Partition.Queue, f.ID, recentVersions)
+	return slices.ContainsFunc(versions, func(v version) bool { return !rules.IsOfOtherKind(&v.job) && f.precedes(v.key(), v.job.Time) }), err
 }
+
+// maxLaterEnds bounds the reads of hasLaterSuccess. An id with more ends since counts as having had a success, which is the safe answer.
+const maxLaterEnds = 64
 
 // hasLaterSuccess reads the history of the id in each partition, from the newest job back to the first that is not a later one.
 func (f *FormerHolder) hasLaterSuccess() (bool, error) {
+	if found, err := f.hasLaterSuccessByFacts(); found || err != nil {
+		return found, err
+	}
+	reads := 0
 	for _, p := range f.Partition.Queue.Partitions() {
 		for before := (*jobtable.Ended)(nil); p.Table != nil; {
 			ended, found, err := p.Table.HistoryOfID(f.ID, before)
@@ -89,11 +90,16 @@ func (f *FormerHolder) hasLaterSuccess() (bool, error) {
 			if !found || (!isLater && ended.Time < f.Time) {
 				break
 			}
-			if isLater && ended.Outcome == jobtable.Succeeded {
+			if reads++; reads > maxLaterEnds || (isLater && ended.Outcome == jobtable.Succeeded) {
 				return true, nil
 			}
 			before = &ended
 		}
 	}
 	return false, nil
+}
+
+func (f *FormerHolder) hasLaterSuccessByFacts() (bool, error) {
+	facts, err := f.Partition.Topic.Jobs.DeadFacts(f.ID)
+	return facts.SucceededAt != 0 && facts.SucceededAt >= f.Time, err
 }

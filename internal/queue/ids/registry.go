@@ -2,12 +2,15 @@
 //
 //   - duplicates.go drops a record whose id is taken. arrivals.go knows when records have arrived, so that this does not depend on when
 //     the queue reads them.
-//   - replace.go passes an id on to a record that replaces its job. successors.go orders such records while they are unread, and
-//     versions.go the dead jobs of an id. success.go knows whether an id has had a success since one of those, and later.go whether
-//     it has had any later job.
+//   - replace.go passes an id on to a record that replaces its job, and successors.go orders such records while they are unread.
+//   - kinds.go keeps the jobs of one kind from being the duplicates or the replacements of another's.
+//   - dead.go reads the dead jobs of an id, and versions.go decides which of them may be revived. success.go knows whether an id has had
+//     a success since one of those, and later.go whether it has had any later job. ends.go keeps the ends of an id's jobs in order.
+//   - undone.go frees the ids of jobs whose work is undone.
 //
-// The package owns the remembered ids, the marks of arrivals, the successors and the notes of success.go in the tables. It marks jobs
-// as replaced or superseded, and finishes an owner whose record has left the log. Everything in it needs the queue's lock.
+// The package owns the remembered ids, the marks of arrivals, the successors, the facts of dead jobs and the notes of success.go in the
+// tables. It marks jobs as replaced or superseded, and finishes an owner whose record has left the log. Everything in it needs the
+// queue's lock.
 package ids
 
 import (
@@ -28,8 +31,8 @@ type Core interface {
 	TakeWoken()
 	// ReloadAllTables is like LoadAllTables, but also loads the partitions that had no records at the last call.
 	ReloadAllTables()
-	// NoteDuplicate tells the queue that a record is a duplicate of the job blocker.
-	NoteDuplicate(id string, record, blocker ledger.Key)
+	// WithdrawnAt returns when the last job of an id was cancelled or replaced that is still in work, by the wall clock in ms.
+	WithdrawnAt(id string) (at int64, found bool)
 }
 
 // Registry knows the ids of one queue.
@@ -41,6 +44,9 @@ type Registry struct {
 	arrivals         arrivals
 	lines            succession.Lines
 	hasAllSuccessors bool
+	// lastEnd is a time of the wall clock after which no job with an id has ended, and lastStoredEnd is that of the earlier processes.
+	lastEnd, lastStoredEnd int64
+	stepsBack              int64 // of the queue, when a job last ended at a time that the clock had never shown
 }
 
 // Partition is what a registry knows of one partition.
@@ -56,11 +62,15 @@ type Partition struct {
 	replacements replaceSearch
 	successors   *succession.Partition // nil until they are loaded
 	unreadAtOpen meta.Range            // the records that had come while the queue was closed
+
+	superseding *superseding // nil unless a record waits for that
 }
 
 // New returns a registry. of returns the same value for each call with one partition.
 func New(q *ledger.Queue, core Core, of func(*ledger.Partition) *Partition) *Registry {
 	r := &Registry{queue: q, core: core, of: of}
+	r.lastEnd = noTime
+	r.lastStoredEnd = noTime
 	r.arrivals = arrivals{marked: map[*ledger.Partition]struct{}{}, lastAccept: noTime}
 	return r
 }
@@ -78,6 +88,8 @@ func (r *Registry) ContinueFrom(p *ledger.Partition, summary *jobtable.Summary) 
 	r.arrivals.seal()
 	r.arrivals.noteDisorder() // the clock may have been set back during the last process, or since
 	r.of(p).storedEvent = summary.Event
+	r.lastStoredEnd = max(r.lastStoredEnd, summary.Event>>eventBits, summary.Wall)
+	r.lastEnd = max(r.lastEnd, r.lastStoredEnd)
 }
 
 // Event returns the number of the last mark, which is stored in the summaries of the tables.
@@ -122,6 +134,7 @@ func (r *Registry) Unload(p *ledger.Partition) {
 func (r *Registry) Restart(p *ledger.Partition) {
 	own := r.of(p)
 	own.replacements = replaceSearch{}
+	own.superseding = nil
 	own.lastMark = jobtable.Arrival{}
 	r.unloadSuccessors(p)
 	r.noteMarks(p)

@@ -16,39 +16,43 @@ import (
 // A record with kafka.HeaderReplace takes its id from the job that has the id. The queue decides this when it classifies the record. So
 // replacing works for any producer, and one commit stores the end of the old job together with the new job.
 
-// Take frees the id for a job that replaces others, and gives the job what it inherits from them. isSuperseded says that the id
-// stays with a later record.
-func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Record) (isSuperseded bool, err error) {
+// Take frees the id for a job that replaces others, and gives the job what it inherits from them. It completes e, the event that
+// classifies the job, if the id stays with a later record or with another kind. Errors: also ErrUnfinished.
+func (r *Registry) Take(p *ledger.Partition, job *jobtable.Job, rec *records.Record, e *rules.Event) (err error) {
 	r.LoadSuccessors()
 	if err := r.LoadSuccessorsOf(p); err != nil {
-		return false, err
+		return err
 	}
 	expected := r.of(p).successors.At(job.Offset, job.ID)
-	if expected.IsSuperseded {
-		// A later record has taken this one's place before the queue has read it.
-		return true, nil
-	}
 	// A next round only continues its own job. Any other replacement also supersedes the unread next rounds and the dead jobs of its id.
-	if expected.IsNextRound {
+	switch {
+	case expected.IsSuperseded: // a later record has taken this one's place before the queue has read it
+		e.IsSuperseded = true
+		return nil
+	case expected.IsNextRound:
 		err = markIfLinked(p, job)
-	} else {
+	default:
+		kinds := KindsOf(rec)
+		if e.Reason, err = r.RefusalOfReplacement(p.Key(job.Offset), job.ID, kinds, false); e.Reason != "" || err != nil {
+			return err
+		}
 		r.lines.SupersedeNextRounds(job.ID)
-		err = supersedeDead(p, job)
+		err = r.supersedeDead(p, job, kinds)
 	}
 	if err != nil {
-		return false, err
+		return err
 	}
 
 	// Each topic of the queue can have an owner of the id. Once one of them has kept the id, the others are left alone.
 	for owner, err := range r.ownersOf(job.ID) {
-		if err == nil && !isSuperseded {
-			isSuperseded, err = r.takeFrom(p, owner, job, rec, expected.IsNextRound)
+		if err == nil && !e.IsSuperseded {
+			e.IsSuperseded, err = r.takeFrom(p, owner, job, rec, expected.IsNextRound)
 		}
 		if err != nil {
-			return false, err
+			return err
 		}
 	}
-	return isSuperseded, nil
+	return nil
 }
 
 // markIfLinked sets the flag IsChild on the next round of a child, so that the round reports its end as the child does.

@@ -1,6 +1,7 @@
 package ids
 
 import (
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -15,39 +16,46 @@ func (r *Registry) IsAnnounced(id string) bool {
 	return r.lines.IsAnnounced(id)
 }
 
-// unreadHolder returns the place of a successor that already has an id, although the queue has not read it. It ignores the successors in
-// the partition p, since there the log determines the order.
-func (r *Registry) unreadHolder(p *ledger.Partition, id string) (_ ledger.Key, found bool) {
+// unreadHolder returns a successor that already has an id, although the queue has not read it. It ignores the successors in the
+// partition p, since there the log determines the order.
+func (r *Registry) unreadHolder(p *ledger.Partition, id string) Claim {
 	r.LoadSuccessors()
 	for store, s := range r.lines.Of(id) {
 		if other := store.(successorStore).p; other != p && willReplace(other, &s) {
-			return other.Key(s.Offset), true
+			return Claim{Key: other.Key(s.Offset), id: id, isUnread: true}
 		}
 	}
-	return ledger.Key{}, false
+	return Claim{}
 }
 
 // willReplace reports whether the record of a successor is certain to replace the jobs of its id. It returns false for the record of a
 // message's start, and for a record whose transaction is open or aborted. The record must also be durable, since a power cut could
 // take it. A next round need not be durable yet, because it is as durable as the end of the previous round.
 func willReplace(p *ledger.Partition, s *jobtable.Successor) bool {
-	if p.IsDeleted || !p.Look() || s.Offset < p.Bounds.Start || s.Offset >= p.Bounds.End {
-		return false
-	}
-	if !s.IsNextRound && s.Offset >= p.Bounds.Durable {
+	if p.IsDeleted || !p.Look() || (!s.IsNextRound && s.Offset >= p.Bounds.Durable) {
 		return false
 	}
 	openTxns := p.Log.OpenTxns() // before the read, which leaves out a transaction that has been aborted by then
-	b, _, _ := p.BatchAt(s.Offset)
-	if b == nil || (b.Transactional() && ledger.HasOpenTxn(openTxns, b.ProducerID(), s.Offset)) {
-		return false
-	}
-	rec := records.Record{TopicPartition: p.TP, Batch: b.Batch}
-	if !b.Find(s.Offset, &rec.Record) || rec.Offset != s.Offset {
+	rec, ok := unreadRecord(p, s.Offset)
+	if !ok || (rec.Batch.Transactional() && ledger.HasOpenTxn(openTxns, rec.Batch.ProducerID(), s.Offset)) {
 		return false
 	}
 	job, err := p.Queue.JobOf(&rec)
 	return err == nil && job.ID == s.ID && job.Is(jobtable.Replaces)
+}
+
+// unreadRecord returns the record at an offset without keeping its batch in the cache, since its transaction may yet be aborted.
+func unreadRecord(p *ledger.Partition, offset int64) (_ records.Record, ok bool) {
+	if p.IsDeleted || !p.Look() || offset < p.Bounds.Start || offset >= p.Bounds.End {
+		return records.Record{}, false
+	}
+	b, _, _ := p.BatchAt(offset)
+	if b == nil {
+		return records.Record{}, false
+	}
+	rec := records.Record{TopicPartition: p.TP, Batch: b.Batch}
+	ok = b.Find(offset, &rec.Record) && rec.Offset == offset
+	return rec, ok
 }
 
 // LoadSuccessors loads the successors of all partitions, including the next rounds that only a voucher records. A partition that cannot
@@ -163,16 +171,22 @@ func (r *Registry) isStart(p *ledger.Partition, offset int64, id string) (bool, 
 }
 
 // Announce records that the record at an offset, which has just been produced, replaces the job with an id. It supersedes the id's
-// earlier successors. LoadSuccessorsOf must have succeeded.
-func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error {
+// earlier successors. If the record is unread and the id belongs to another kind, the record is superseded instead, and Announce returns
+// the reason. LoadSuccessorsOf must have succeeded.
+func (r *Registry) Announce(p *ledger.Partition, id string, offset int64, kinds identity.Kinds) (refusal string, _ error) {
 	job, err := p.Table.Get(offset)
 	if err != nil {
-		return err
+		return "", err
 	}
-	successors := r.of(p).successors
 	isPending := offset >= p.Table.Next() || rules.IsUnread(&job)
 	if isPending {
-		successors.Expect(jobtable.Successor{Offset: offset, ID: id})
+		if refusal, err = r.RefusalOfReplacement(p.Key(offset), id, kinds, true); err != nil {
+			return "", err
+		}
+	}
+	successors := r.of(p).successors
+	if isPending {
+		successors.Expect(jobtable.Successor{Offset: offset, ID: id, IsSuperseded: refusal != ""})
 	}
 	// A record that has lost the id already is not the last, however late its announcement comes.
 	switch {
@@ -181,5 +195,5 @@ func (r *Registry) Announce(p *ledger.Partition, id string, offset int64) error 
 	case !isPending && job.IsOpen(): // reading it superseded the earlier next rounds; any that is left is its own
 		successors.SupersedeAnnounced(id)
 	}
-	return nil
+	return refusal, nil
 }

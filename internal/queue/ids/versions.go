@@ -1,159 +1,197 @@
 package ids
 
 import (
-	"cmp"
+	"errors"
+	"math"
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
-// A dead job frees its id, so an id can have many dead jobs, which are called its versions. They stay until they are dismissed, but only
-// the last version may be revived.
+// The versions of an id stay until they are dismissed, but only the last version of a kind may be revived.
 
-// version is a dead job with an id.
-type version struct {
-	partition *ledger.Partition
-	job       jobtable.Job
+// ErrUnfinished says that a record cannot be classified in one step. The caller has to try again, which continues the work.
+var ErrUnfinished = errors.New("the dead jobs of the id are not all superseded yet")
+
+// superseding is the work of superseding the versions of an id for one record.
+type superseding struct {
+	walk
+	offset int64 // of the record
+	// newest has the highest version of each partition that has been superseded. At the end it is marked, so that the next walk stops
+	// there.
+	newest []ledger.Key
 }
 
-// versionsOf returns the dead jobs of an id that are not known to be superseded, the oldest first.
-func versionsOf(q *ledger.Queue, id string) (versions []version, err error) {
-	q.LoadAllTables()
-	for _, name := range q.Settings.Topics {
-		if t := q.Topics[name]; t != nil && slices.ContainsFunc(t.Partitions, (*ledger.Partition).HasDead) {
-			if versions, err = appendVersions(t, versions, id); err != nil {
-				return nil, err
-			}
-		}
-	}
-
-	slices.Reverse(versions)
-	if slices.ContainsFunc(versions, func(v version) bool { return v.partition != versions[0].partition }) {
-		slices.SortStableFunc(versions, func(a, b version) int { return cmp.Compare(a.job.Time, b.job.Time) })
-	}
-	return versions, nil
+// coversEarlier reports whether a replacement has superseded a version, and all earlier ones of its kind in the partition.
+func (v *version) coversEarlier() bool {
+	return v.job.Is(jobtable.Superseded) && v.job.Is(jobtable.Replaces)
 }
 
-// appendVersions appends the versions of an id in one topic. Within a partition, the newest comes first.
-func appendVersions(t *ledger.Topic, versions []version, id string) ([]version, error) {
-	locations, err := t.Jobs.DeadWithID(id)
-	if err != nil {
-		return nil, err
-	}
-	settled := int32(-1) // a replacement has superseded all earlier versions in this partition
-	for _, at := range slices.Backward(locations) {
-		if at.Partition == settled || int(at.Partition) >= len(t.Partitions) {
-			continue
-		}
-		p := t.Partitions[at.Partition]
-		if err := p.Attach(); err != nil {
-			return nil, err
-		}
-		job, err := p.Table.GetSingle(at.Offset)
-		switch {
-		case err != nil:
-			return nil, err
-		case !job.State.IsDead() || job.ID != id:
-		case !job.Is(jobtable.Superseded):
-			versions = append(versions, version{p, job})
-		case job.Is(jobtable.Replaces):
-			settled = at.Partition
-		}
-	}
-	return versions, nil
-}
-
-func (v *version) supersede() error {
+func (v *version) supersede(coversEarlier bool) error {
 	if sabotage.On(sabotage.OldVersionWins) {
 		return nil
 	}
-	_, err := v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Superseded})
+	_, err := v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Superseded, CoversEarlier: coversEarlier})
 	return err
 }
 
-// supersedeDead supersedes the dead jobs of an id, because the queue has just read a record that replaces them. It leaves out the dead
-// jobs at later offsets of the same partition.
-func supersedeDead(p *ledger.Partition, replacement *jobtable.Job) error {
-	versions, err := versionsOf(p.Queue, replacement.ID)
-	for _, v := range versions {
-		if err == nil && (v.partition != p || v.job.Offset < replacement.Offset) {
-			err = v.giveWay()
+// supersedeDead supersedes the dead jobs of an id and its kinds, because the queue has just read a record that replaces them. It leaves
+// out the dead jobs at later offsets of the same partition. Errors: also ErrUnfinished.
+func (r *Registry) supersedeDead(p *ledger.Partition, replacement *jobtable.Job, kinds identity.Kinds) error {
+	own := r.of(p)
+	s := own.superseding
+	own.superseding = nil
+	isContinued := s != nil && s.offset == replacement.Offset && s.id == replacement.ID
+	if !isContinued {
+		s = &superseding{walk: newWalk(p.Queue, replacement.ID), offset: replacement.Offset}
+	}
+	for range p.Queue.Limits.Chunk {
+		v, ok, err := s.next()
+		if err == nil && ok {
+			err = s.visit(p, v.key(), kinds)
+		}
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return s.finish(p, kinds, isContinued)
+		}
+	}
+	own.superseding = s
+	return ErrUnfinished
+}
+
+// visit supersedes the job at a place, if the record in p replaces it.
+func (s *superseding) visit(p *ledger.Partition, at ledger.Key, kinds identity.Kinds) error {
+	p.Queue.Spend(ledger.RecordCost)
+	if err := at.Partition.Attach(); err != nil {
+		return err
+	}
+	v, ok, err := versionAt(at, s.id) // attaching may have ended the job
+	switch {
+	case !ok || (at.Partition == p && at.Offset > s.offset) || (len(kinds) > 0 && kinds.Differs(KindsAt(at))):
+		return err
+	case v.coversEarlier():
+		s.skipPartition()
+		return nil
+	}
+	isDead, err := v.giveWay()
+	if isDead && !slices.ContainsFunc(s.newest, func(other ledger.Key) bool { return other.Partition == at.Partition }) {
+		s.newest = append(s.newest, at)
+	}
+	return err
+}
+
+// finish marks the newest versions. If the walk has taken several steps, a job may have died behind it.
+func (s *superseding) finish(p *ledger.Partition, kinds identity.Kinds, isContinued bool) (err error) {
+	var recent []ledger.Key
+	if isContinued {
+		recent, err = RecentDead(p.Queue, s.id)
+	}
+	for _, at := range recent {
+		if err == nil {
+			err = s.visit(p, at, kinds)
+		}
+	}
+	for _, at := range s.newest {
+		if err != nil || at.Partition.IsDeleted {
+			continue
+		}
+		var v version
+		var ok bool
+		if v, ok, err = versionAt(at, s.id); ok {
+			err = v.supersede(true)
 		}
 	}
 	return err
 }
 
-// giveWay marks a dead job as superseded. If the job has undos or descendants, giveWay finishes it as replaced instead, since its tree
-// has to be cancelled and undone before the replacement, or never.
-func (v *version) giveWay() error {
-	if !v.job.Is(jobtable.HasNotes) {
-		return v.supersede()
+// giveWay marks a dead job as superseded, and reports whether it is still dead. If the job has undos or descendants, giveWay finishes it
+// as replaced instead, since its tree has to be cancelled and undone before the replacement, or never.
+func (v *version) giveWay() (isDead bool, _ error) {
+	if v.job.Is(jobtable.Superseded) {
+		return true, nil
 	}
-	totals, err := v.partition.Table.NoteTotals(v.job.Offset)
-	switch {
-	case err != nil:
-		return err
-	case !totals.HasUndosOrDescendants():
-		return v.supersede()
+	if v.job.Is(jobtable.HasNotes) {
+		totals, err := v.partition.Table.NoteTotals(v.job.Offset)
+		if err == nil && totals.HasUndosOrDescendants() {
+			_, err = v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Replaced})
+			return false, err
+		}
+		if err != nil {
+			return false, err
+		}
 	}
-	_, err = v.partition.Apply(v.job, v.job, rules.Event{Kind: rules.Replaced})
-	return err
+	return true, v.supersede(false)
 }
 
-// SupersedeEarlierVersions marks the dead jobs of an id that must not be revived. Call it before reviving job. Of the versions that
-// selects accepts, only the last may be revived. A version that is older than a dead replacement may not be revived either, and a stored
-// one may lack its mark. The result lists the selected versions that give way to a later selected version, the newest first.
+// revivable returns the versions that are not superseded, in their order, with their partitions attached. It keeps its argument.
+func revivable(versions []version) ([]version, error) {
+	for _, v := range versions {
+		if !v.partition.IsAttached {
+			if err := v.partition.Attach(); err != nil {
+				return nil, err
+			}
+			return revivable(reread(versions))
+		}
+	}
+	return slices.DeleteFunc(versions, func(v version) bool { return v.job.Is(jobtable.Superseded) }), nil
+}
+
+// reread leaves out the versions that are not dead any more, or cannot be read.
+func reread(versions []version) []version {
+	return slices.DeleteFunc(versions, func(v version) bool {
+		_, ok, _ := versionAt(v.key(), v.job.ID)
+		return !ok
+	})
+}
+
+// SupersedeEarlierVersions marks the dead jobs of an id and a kind that must not be revived. Call it before reviving the job at a place.
+// Of the versions that selects accepts, only the last may be revived. selects is nil if the call is for this job alone. A version that
+// is older than a dead replacement may not be revived either, and a stored one may lack its mark. The result lists the selected versions
+// that give way to a later selected version, the newest first.
 func SupersedeEarlierVersions(
-	q *ledger.Queue, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,
+	p *ledger.Partition, job *jobtable.Job, selects func(*ledger.Partition, jobtable.Job) bool,
 ) (earlier []ledger.Key, _ error) {
 	if job.Is(jobtable.Superseded) {
 		return nil, nil
 	}
-	versions, err := versionsOf(q, job.ID)
+	limit := math.MaxInt
+	if selects == nil {
+		limit = recentVersions
+	}
+	versions, err := lastVersions(p.Queue, job.ID, limit)
+	if err == nil {
+		versions, err = withVersion(versions, p.Key(job.Offset), job.ID)
+	}
+	if err == nil {
+		versions, err = revivable(versions)
+	}
 	if err != nil || len(versions) < 2 {
 		return nil, err
 	}
+	if kinds := KindsAt(p.Key(job.Offset)); kinds != nil {
+		versions = slices.DeleteFunc(versions, func(v version) bool { return kinds.Differs(KindsAt(v.key())) })
+	}
+	sortVersions(versions)
 
 	hasLaterReplacement, hasLaterSelected := false, false
 	for _, v := range slices.Backward(versions) {
-		isSelected := selects(v.partition, v.job)
+		isSelected := selects != nil && selects(v.partition, v.job)
 		if hasLaterReplacement || (hasLaterSelected && isSelected) {
-			if err := v.supersede(); err != nil {
+			if err := v.supersede(false); err != nil {
 				return nil, err
 			}
 		}
 		if hasLaterSelected && isSelected {
-			earlier = append(earlier, v.partition.Key(v.job.Offset))
+			earlier = append(earlier, v.key())
 		}
 		hasLaterReplacement = hasLaterReplacement || v.job.Is(jobtable.Replaces)
 		hasLaterSelected = hasLaterSelected || isSelected
 	}
 	return earlier, nil
-}
-
-// DeadJobsOf returns where the dead jobs of an id are, with their tables loaded. It opens no log.
-func DeadJobsOf(q *ledger.Queue, id string) (dead []ledger.Key, _ error) {
-	for _, t := range q.Topics {
-		if t.Jobs == nil {
-			continue
-		}
-		locations, err := t.Jobs.DeadWithID(id)
-		if err != nil {
-			return nil, err
-		}
-		for _, at := range locations {
-			if int(at.Partition) >= len(t.Partitions) {
-				continue
-			}
-			p := t.Partitions[at.Partition]
-			if err := p.Load(); err != nil {
-				return nil, err
-			}
-			dead = append(dead, p.Key(at.Offset))
-		}
-	}
-	return dead, nil
 }

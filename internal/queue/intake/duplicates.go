@@ -64,17 +64,17 @@ func (all *watches) noteDuplicate(id string, record, blocker ledger.Key) {
 }
 
 // JobOf has the queue read a record that has been stored. It returns the place of the job that blocks the record's id, or
-// else that of the record.
+// else that of the record. Errors: also kafka.ErrInvalidRecord if the id belongs to another kind.
 func (w *Watch) JobOf(ctx context.Context, record ledger.Place) (job ledger.Place, err error) {
 	job = record
-	err = w.intake.reader.WithPartition(ctx, record, func(*ledger.Partition) error {
+	err = w.intake.reader.WithPartition(ctx, record, func(p *ledger.Partition) error {
 		if blocker, ok := w.blockers[record]; ok {
 			job = blocker
 		}
-		return nil
+		return w.intake.takeRefusal(p, record.Offset)
 	})
 	if err != nil {
-		return job, err
+		return job, w.intake.settleRefusal(ctx, err)
 	}
 	return job, w.intake.settle(ctx, record, job)
 }
@@ -145,10 +145,10 @@ func (in *Intake) JobOf(ctx context.Context, id string, record ledger.Place) (jo
 			job = blocker.Place()
 		}
 		isKnown = isDuplicate || record.Offset >= in.of(p).duplicatesFrom
-		return nil
+		return in.takeRefusal(p, record.Offset)
 	})
 	if err != nil {
-		return job, err
+		return job, in.settleRefusal(ctx, err)
 	}
 	if isKnown {
 		return job, in.settle(ctx, record, job)

@@ -2,7 +2,8 @@
 // have a replacement take effect before it is read (replacements.go), and to be held back while the queue is behind
 // (throttle.go).
 //
-// It changes no job. The methods of Intake take the queue's lock, unless they say otherwise.
+// It only removes a job whose producer is told that it is refused (refusals.go). The methods of Intake take the queue's lock, unless
+// they say otherwise.
 package intake
 
 import (
@@ -20,6 +21,7 @@ type Intake struct {
 
 	watches    watches
 	duplicates recentDuplicates
+	refusals   map[ledger.Key]error // the latest ones
 }
 
 // Partition is what an intake knows of one partition.

@@ -32,25 +32,26 @@ func (in *Intake) HasOnePartition() bool {
 }
 
 // Announce tells the queue that a record which has just been produced replaces the job with an id. From then on, no earlier record of the
-// id starts. Announce waits until the announcement is durable, but not for a backlog or a transaction.
-func (in *Intake) Announce(ctx context.Context, id string, record ledger.Place) error {
+// id starts. Announce waits until the announcement is durable, but not for a backlog or a transaction. kinds are the names of the
+// record's kind. Errors: also kafka.ErrInvalidRecord if the id belongs to another kind.
+func (in *Intake) Announce(ctx context.Context, id string, record ledger.Place, kinds []string) error {
 	q := in.queue
 	if q.IsReadOnly {
 		return kafka.ErrReadOnly
 	}
-	err := in.announce(id, record)
+	err := in.announce(id, record, kinds)
 	if copying, ok := q.Host.(ledger.CopyingHost); ok && errors.Is(err, kafka.ErrUnknownJob) { // the partition is new
 		if err = copying.CatchUpToStable(ctx); err == nil {
-			err = in.announce(id, record)
+			err = in.announce(id, record, kinds)
 		}
 	}
 	if err != nil {
-		return err
+		return in.settleRefusal(ctx, err)
 	}
 	return q.Flush(ctx)
 }
 
-func (in *Intake) announce(id string, record ledger.Place) error {
+func (in *Intake) announce(id string, record ledger.Place, kinds []string) error {
 	q := in.queue
 	if err := q.Lock(); err != nil {
 		return err
@@ -69,5 +70,12 @@ func (in *Intake) announce(id string, record ledger.Place) error {
 	}
 
 	in.reader.CatchUpTo(p, min(record.Offset+1, p.Bounds.End)).Step()
-	return in.ids.Announce(p, id, record.Offset)
+	if err := in.takeRefusal(p, record.Offset); err != nil {
+		return err
+	}
+	refusal, err := in.ids.Announce(p, id, record.Offset, kinds)
+	if refusal != "" {
+		return in.refuse(p.Key(record.Offset), refusal)
+	}
+	return err
 }

@@ -156,7 +156,7 @@ func (l *Lease) End(a Ack) {
 	l.holder.inWork--
 	l.holder.ActiveAt = q.Now.Elapsed
 	delete(l.set.byKey, l.Key())
-	l.trackOverdue()
+	l.trackWithdrawal()
 	if l.partition.IsDeleted {
 		delete(l.set.orphans, l.orphanKey())
 	}
@@ -185,6 +185,9 @@ func (l *Lease) End(a Ack) {
 	}
 	if job.State.IsDead() && !l.revoked && !l.partition.IsDeleted {
 		l.blamePeeked(job)
+	}
+	if l.job.Is(jobtable.Replaced) && !l.revoked {
+		l.set.wakeReplacement(l.id)
 	}
 }
 

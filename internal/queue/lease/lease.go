@@ -10,6 +10,7 @@ import (
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -192,16 +193,6 @@ func (l *Lease) announceEnd() {
 	}
 }
 
-// trackOverdue keeps Set.overdue in step with the lease and its job.
-func (l *Lease) trackOverdue() {
-	switch {
-	case l.job.MayStillSucceed() && !l.ended:
-		l.set.overdue[l.id] = l
-	case l.set.overdue[l.id] == l:
-		delete(l.set.overdue, l.id)
-	}
-}
-
 // apply applies an event to the lease's job, and returns the changed job. It does nothing if the queue has forgotten the job.
 func (l *Lease) apply(e rules.Event) (job jobtable.Job) {
 	if p := l.partition; !p.IsDeleted && !l.revoked {
@@ -240,4 +231,13 @@ func (l *Lease) noteEnd(a Ack) {
 	if l.kind != nil {
 		l.kind.Run.Observe(ended - l.started)
 	}
+}
+
+// Kinds returns the names of the job's kind, or nil if its record cannot be read. It takes the lock.
+func (l *Lease) Kinds() []string {
+	if l.lock() != nil {
+		return nil
+	}
+	defer l.queue().Unlock()
+	return ids.KindsAt(l.Key())
 }

@@ -76,7 +76,7 @@ func (s *Set) Resume(p *ledger.Partition, job jobtable.Job) {
 		l.cancel()
 	}
 	s.byKey[key] = l
-	l.trackOverdue()
+	l.trackWithdrawal()
 	s.poison.Track(p, &job)
 	if q.IsReadOnly {
 		return

@@ -35,7 +35,7 @@ type Pin struct {
 	lease    *Lease
 	voucher  jobtable.Voucher
 	children []notes.NewChild
-	position int64 // see client.Note
+	call     client.Note // of PinSave, without its value
 	hasLinks bool
 }
 
@@ -119,7 +119,7 @@ func (l *Lease) PinSave(n client.Note, children []notes.NewChild) (*Pin, error) 
 		return nil, err
 	}
 	pin := l.pin(jobtable.Voucher{Name: n.Name, Value: n.Value})
-	pin.position = n.Position
+	pin.call = client.Note{Position: n.Position, Build: n.Build}
 	pin.children = children
 	return pin, nil
 }
@@ -233,7 +233,7 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 
 	isKnown := !p.IsDeleted && !l.revoked
 	if isCommitted && isKnown && !pin.voucher.Finishes {
-		if err := notes.ApplySave(p, l.job, &pin.voucher, pin.position, l.holder.Name); err != nil {
+		if err := notes.ApplySave(p, l.job, &pin.voucher, pin.call, l.holder.Name); err != nil {
 			return err
 		}
 	}
@@ -349,7 +349,7 @@ func (s *Set) ApplyVouchers(p *ledger.Partition) error {
 		case r.Finishes:
 			err = s.applyFinish(p, job, &r)
 		default:
-			err = notes.ApplySave(p, job, &r, 0, "")
+			err = notes.ApplySave(p, job, &r, client.Note{}, "")
 		}
 		if err != nil {
 			return err

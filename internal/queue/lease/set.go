@@ -62,9 +62,11 @@ type Set struct {
 	totals *stats.Totals
 
 	byKey   map[ledger.Key]*Lease
-	overdue map[string]*Lease // by id; their jobs have been replaced, and may still succeed
-	accepts []Ack             // see AddAccept
+	accepts []Ack // see AddAccept
 	sweeps  []*Sweep
+
+	withdrawn     map[string][]*Lease // by id; their jobs have been cancelled or replaced
+	hasResumedAll bool                // see HasReplaced
 
 	pinChanged chan struct{} // closed at the next change of a pin; nil: no call waits for that
 
@@ -79,7 +81,7 @@ func (s *Set) Init(q *ledger.Queue, parts Parts) {
 	*s = Set{
 		queue: q, core: parts.Core, notes: parts.Notes, ids: parts.IDs, kinds: parts.Kinds, poison: parts.Poison, totals: parts.Totals,
 		byKey:       map[ledger.Key]*Lease{},
-		overdue:     map[string]*Lease{},
+		withdrawn:   map[string][]*Lease{},
 		orphans:     map[orphanKey]*Lease{},
 		absent:      Holder{MayFallSilent: true, HasLeft: true},
 		storedLease: max(q.Settings.Lease, q.Settings.LongerLease),
@@ -116,15 +118,12 @@ func (s *Set) HasOneThatEnds() bool {
 	return false
 }
 
-// HasOverdue reports whether the job that had an id has been replaced, and may still succeed.
-func (s *Set) HasOverdue(id string) bool { return s.overdue[id] != nil }
-
 // AfterChange updates the lease's copy of its job, and announces the job's end if the change has cancelled it. Call it after each change
 // that leaves a job in work.
 func (s *Set) AfterChange(p *ledger.Partition, job *jobtable.Job) {
 	if l := s.byKey[p.Key(job.Offset)]; l != nil {
 		l.job = *job
-		l.trackOverdue()
+		l.trackWithdrawal()
 		l.announceEnd()
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/clock"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
-	"github.com/runnelmq/runnel/internal/storage/vfs"
 )
 
 // Dead jobs, remembered ids and the history expire by the wall clock, and no call sees them once they have expired. But they are removed
@@ -23,14 +22,13 @@ type clockGuard struct {
 	began      clockguard.Reading // when this process came to know the queue
 	stored     *clockguard.State  // see meta.Queue.Clock
 	observedIn int64              // the value of Queue.Turn at the last reading
+
+	aheadAtStart                time.Duration // what Ahead was by the earlier processes and the pause since
+	isJumpLogged, isPauseLogged bool          // of the present lead
 }
 
-func newClockGuard(now clock.Instant, stored *clockguard.State) clockGuard {
-	return clockGuard{began: readingOf(now), stored: stored, observedIn: -1}
-}
-
-func readingOf(now clock.Instant) clockguard.Reading {
-	return clockguard.Reading{Wall: now.Wall, At: now.Time, Asleep: vfs.Asleep()}
+func readingOf(c *clock.Clock, now clock.Instant) clockguard.Reading {
+	return clockguard.Reading{Wall: now.Wall, At: now.Time, Asleep: c.Asleep()}
 }
 
 // resumeGuard continues from the last reading of an earlier process.
@@ -48,22 +46,38 @@ func (q *Queue) resumeGuard() {
 		last.Ahead = 0
 	}
 	g.Resume(last, g.began)
+	g.aheadAtStart = g.Ahead
 }
 
-// observeClock gives the guard the current turn's reading of the clock, and warns of a forward jump.
+// observeClock gives the guard the current turn's reading of the clock.
 func (q *Queue) observeClock() {
 	g := &q.guard
 	if g.observedIn == q.Turn {
 		return
 	}
 	g.observedIn = q.Turn
-	wasTrusted := g.Ahead == 0
 	if !g.HasResumed() {
 		q.resumeGuard()
 	}
-	if ahead := g.Observe(readingOf(q.Now)); ahead > 0 && wasTrusted && !q.IsReadOnly {
-		q.Logger.Warn("wall clock jumped forward, or the queue was unused for a long time; its expired jobs stay on the disk for now",
-			"queue", q.Name, "ahead", ahead, "remedy", "if the clock is right, keep the queue open for a day in all")
+	if g.Observe(readingOf(q.Clock, q.Now)) == 0 {
+		g.aheadAtStart = 0
+		g.isJumpLogged, g.isPauseLogged = false, false
+	}
+}
+
+// reportKept logs, once, that something has expired and stays because the clock is distrusted. After a long pause that is no cause for a
+// warning, since a command that runs now and then removes the jobs in its next run.
+func (q *Queue) reportKept() {
+	g := &q.guard
+	switch hasJumped := g.Ahead-g.aheadAtStart > time.Hour; {
+	case q.IsReadOnly:
+	case hasJumped && !g.isJumpLogged:
+		g.isJumpLogged = true
+		q.Logger.Warn("wall clock jumped forward; the queue's expired jobs stay on the disk for now", "queue", q.Name, "ahead", g.Ahead,
+			"remedy", "if the clock is right, keep the queue open for a day in all")
+	case !hasJumped && !g.isPauseLogged:
+		g.isPauseLogged = true
+		q.Logger.Info("the queue was unused for a long time; its expired jobs stay on the disk for now", "queue", q.Name, "ahead", g.Ahead)
 	}
 }
 
@@ -75,7 +89,14 @@ func (q *Queue) TrustedNow() int64 {
 
 // IsKept reports whether something must still be kept, if it is kept for the duration keep from the wall-clock time since.
 func (q *Queue) IsKept(since int64, keep time.Duration) bool {
-	return keep > 0 && (kafka.Elapsed(since, q.Now.Wall) < keep || kafka.Elapsed(since, q.TrustedNow()) < keep)
+	if keep <= 0 || kafka.Elapsed(since, q.Now.Wall) < keep {
+		return keep > 0
+	}
+	isKept := kafka.Elapsed(since, q.TrustedNow()) < keep
+	if isKept {
+		q.reportKept()
+	}
+	return isKept
 }
 
 // KeptUntil returns the earliest time at which IsKept may become false, by Clock.Elapsed. The result is always in the future.

@@ -71,9 +71,10 @@ type Queue struct {
 	Settings           meta.Queue
 	AreSettingsUnsaved bool
 
-	Now    clock.Instant // of the turn
-	Turn   int64         // calls of Begin
-	budget int
+	Now       clock.Instant // of the turn
+	Turn      int64         // calls of Begin
+	StepsBack int64         // turns at which the wall clock showed less than at the one before
+	budget    int
 
 	// Edits grows when a worker or another caller changes a job; see queue.Queue.Edits. A part raises it for a change that is no event.
 	Edits int64
@@ -84,6 +85,7 @@ type Queue struct {
 
 	loadedAt        int64      // by the wall clock, in ms
 	guard           clockGuard // see expiry.go
+	sleep           sleepCount // see sleep.go
 	lastSpace       Space
 	spaceHoldsUntil int64 // by Clock.Elapsed
 
@@ -127,7 +129,8 @@ func New(config Config, settings meta.Queue, limits Limits, cache *records.Cache
 		Drops:      client.RateLimitedLogger(config.Logger),
 		LastCommit: math.MinInt64,
 		loadedAt:   config.Clock.Now().Wall,
-		guard:      newClockGuard(config.Clock.Now(), settings.Clock),
+		guard:      clockGuard{began: readingOf(config.Clock, config.Clock.Now()), stored: settings.Clock, observedIn: -1},
+		sleep:      sleepCount{asleep: config.Clock.Asleep()},
 	}
 	q.SetSettings(settings)
 	q.commitTimer.Init(q.Wake)
@@ -167,7 +170,12 @@ func (q *Queue) LockWithin(ctx context.Context) error {
 // Begin starts a turn: it reads the clock and renews the budget. Code that takes Mu itself must call it before it reads or changes jobs.
 // Everything in a turn sees the same time, so a job that is not due in one step is not due in the next either.
 func (q *Queue) Begin() {
+	before := q.Now.Wall
 	q.Now = q.Clock.Now()
+	if q.Now.Wall < before {
+		q.StepsBack++
+	}
+	q.countSleep()
 	q.Turn++
 	q.RenewBudget()
 	q.Records.Reset()

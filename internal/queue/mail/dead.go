@@ -48,7 +48,7 @@ func (m *mailbox) inherit(q *ledger.Queue, old *jobtable.Job, isUnexpected bool)
 	if m.DeadUpTo == 0 && !isUnexpected {
 		return nil
 	}
-	dead, err := ids.DeadJobsOf(q, m.id)
+	dead, err := ids.RecentDead(q, m.id) // the messages of the others were moved when the next job got the id
 	switch {
 	case err != nil:
 		return err

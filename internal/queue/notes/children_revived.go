@@ -4,12 +4,15 @@ import (
 	"cmp"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
 // A parent keeps the first outcome of each child, since its handler may have acted on that outcome. The exception is a parent that has
 // died and is revived: it sees once what has become of its dead children since. The parent and its children may be revived in any order.
+//
+// Such a parent then takes another path, and never comes to the calls that it has saved on the old one. So it may run new steps.
 
 // keepSuccess stores the success of a revived child whose open parent has already noted its death. refreshChild shows the success to the
 // parent if the parent is itself revived.
@@ -17,6 +20,14 @@ func keepSuccess(p *ledger.Partition, parent *jobtable.Job, name string, success
 	facts, err := p.Table.ChildFacts(parent.Offset, name)
 	if err != nil {
 		return err
+	}
+	if parent.State.IsDead() {
+		totals, err := TotalsOf(p, parent)
+		if err != nil {
+			return err
+		}
+		totals.Waivers |= kafka.WaivesNewSteps
+		p.Table.SetNoteTotals(parent.Offset, totals)
 	}
 	facts.End = success
 	p.Table.SetChildFacts(parent.Offset, name, facts)
@@ -46,6 +57,9 @@ func refreshChild(p *ledger.Partition, parent *jobtable.Job, name string, child 
 	} else if isAlive {
 		child.End = jobtable.End{}
 		totals.OpenChildren++
+	}
+	if child.Outcome != jobtable.Died {
+		totals.Waivers |= kafka.WaivesNewSteps
 	}
 	p.Table.SetChildFacts(parent.Offset, name, jobtable.ChildFacts{CheckedAt: totals.RevivedAt})
 	return child, Set(p, parent, totals, jobtable.Note{Kind: jobtable.ChildNote, Name: name, Value: child.Encode()})

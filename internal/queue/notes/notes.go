@@ -340,6 +340,20 @@ func Hurry(p *ledger.Partition, job *jobtable.Job) error {
 	return Set(p, job, totals)
 }
 
+// Waive turns off the checks that a single job has failed, as far as an operator has named them.
+func Waive(p *ledger.Partition, job *jobtable.Job, named kafka.Waivers) error {
+	waived := named & kafka.WaiversIn(callnote.OwnPart(job.Reason))
+	if waived == 0 {
+		return nil
+	}
+	totals, err := TotalsOf(p, job)
+	if err != nil {
+		return err
+	}
+	totals.Waivers |= waived
+	return Set(p, job, totals)
+}
+
 // HasKeptNotes reports whether a record that is being classified has notes already. It does after a repair has dropped
 // the table.
 func (b *Book) HasKeptNotes(p *ledger.Partition, offset int64) (bool, error) {

@@ -16,7 +16,7 @@ func ReadMemory(p *ledger.Partition, job *jobtable.Job, from string, maxBytes in
 	totals, err := TotalsOf(p, job)
 	m := client.Memory{
 		Count: totals.Notes, Bytes: totals.Bytes, Reached: totals.Reached, RevivedAt: totals.RevivedAt, HurriedAt: totals.HurriedAt,
-		WasInterrupted: job.Is(jobtable.Interrupted),
+		Build: totals.Build, Waivers: totals.Waivers, WasInterrupted: job.Is(jobtable.Interrupted),
 	}
 	if err != nil || totals.Notes == 0 {
 		return m, err

@@ -31,7 +31,7 @@ func Save(p *ledger.Partition, job *jobtable.Job, n *client.Note, worker string,
 	}
 
 	p.Queue.Edits++
-	totals.Reached = max(totals.Reached, n.Position)
+	noteProgress(&totals, n)
 	call.Store(p, job.Offset, &totals, n, timeline.Saver{Worker: worker})
 	for _, undo := range undos {
 		undo.Order = timeline.NextOrder(p.Queue, &totals)
@@ -39,6 +39,15 @@ func Save(p *ledger.Partition, job *jobtable.Job, n *client.Note, worker string,
 		totals.Undos++
 	}
 	return Set(p, job, totals, jobtable.Note{Kind: jobtable.HandlerNote, Name: n.Name, Value: bytes.Clone(n.Value)})
+}
+
+// noteProgress records how far the handler has got, and in which build of the program.
+func noteProgress(totals *jobtable.NoteTotals, n *client.Note) {
+	totals.Reached = max(totals.Reached, n.Position)
+	if n.Build != 0 {
+		totals.Build = n.Build
+		totals.Waivers &^= kafka.WaivesNewSteps
+	}
 }
 
 // checkUndos counts the undos of a note towards the limits. Together they may be as large as the value of a step.
@@ -118,16 +127,18 @@ func (b *Book) LinkNextRound(p *ledger.Partition, job *jobtable.Job, round ledge
 	return nil
 }
 
-// ApplySave gives a job the note and the children of a voucher. After an error nothing has changed.
-func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, position int64, worker string) error {
-	n := client.Note{Name: r.Name, Value: r.Value, Position: position}
+// ApplySave gives a job the note and the children of a voucher. n has what else is known of the note. After an error nothing has
+// changed.
+func ApplySave(p *ledger.Partition, job jobtable.Job, r *jobtable.Voucher, n client.Note, worker string) error {
+	n.Name = r.Name
+	n.Value = r.Value
 	totals, totalsErr := totalsWith(p, &job, jobtable.HandlerNote, &n)
 	call, err := timeline.PrepareCall(p, &job, &n)
 	if err := cmp.Or(totalsErr, err); err != nil {
 		return err
 	}
 	notes := []jobtable.Note{{Kind: jobtable.HandlerNote, Name: r.Name, Value: r.Value}}
-	totals.Reached = max(totals.Reached, position)
+	noteProgress(&totals, &n)
 	hasChildren := totals.Children > 0
 	for _, c := range r.Children {
 		if hasChildren { // a concurrent call may have taken the name

@@ -126,9 +126,9 @@ func (o *Operator) sweepOnce(ctx context.Context, f query.Filter, s *lease.Sweep
 	return n + more, hasEscaped, cmp.Or(err, startErr)
 }
 
-// sparesUndo reports whether a cancel leaves a selected job alone, since that is an open undo and the filter is not meant for those.
+// sparesUndo reports whether a cancel leaves a selected job alone, since that is an undo and the filter does not name it.
 func sparesUndo(f *query.Filter, p *ledger.Partition, job *jobtable.Job) (bool, error) {
-	if f.CancelsOpenUndos() || job.State.IsDead() {
+	if f.CancelsUndos() {
 		return false, nil
 	}
 	return notes.IsUndo(p, job)

@@ -140,15 +140,15 @@ func (o *Operator) retryStep(p *ledger.Partition, job *jobtable.Job, r *Repair) 
 
 // checkRevivable returns an error for a dead job that RunNow would finish instead of reviving, because a later job has had its id.
 func (o *Operator) checkRevivable(p *ledger.Partition, job *jobtable.Job) error {
-	_, err := ids.SupersedeEarlierVersions(p.Queue, job, func(*ledger.Partition, jobtable.Job) bool { return false })
+	_, err := ids.SupersedeEarlierVersions(p, job, nil)
 	if err != nil {
 		return err
 	}
 	if *job, err = p.Table.GetSingle(job.Offset); err != nil {
 		return err
 	}
-	isTaken, err := o.ids.IsDuplicate(p, job.ID, nil, false)
-	if isTaken || job.Is(jobtable.Superseded) {
+	blocker, err := o.ids.Blocker(p, job.ID, nil, false)
+	if blocker.Partition != nil || job.Is(jobtable.Superseded) {
 		return notes.Refuse("a later job has had the id %.100q", job.ID)
 	}
 	return err

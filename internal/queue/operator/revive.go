@@ -30,20 +30,41 @@ type deadParent struct {
 
 // RunNow makes the selected jobs ready if they are scheduled, retrying or dead. A dead job starts again with its first attempt. It stays
 // dead if a later job of its id has succeeded, unless the filter names it. It is finished instead if a later job has taken its place, or
-// if another job blocks its id.
+// if another job of its kind blocks its id.
 func (o *Operator) RunNow(ctx context.Context, f query.Filter) (int64, error) {
+	waived, err := o.waive(ctx, f)
+	if err != nil {
+		return waived, err
+	}
 	f.NarrowTo(append([]jobtable.State{jobtable.Scheduled, jobtable.Retrying}, rules.DeadStates...))
 	if err := o.awaitHistory(ctx, &f); err != nil {
-		return 0, err
+		return waived, err
 	}
 	o.classifyForRevival(ctx, &f)
 	r := Revival{operator: o, filter: f, selects: selector(f)}
 	n, err := o.change(ctx, query.Query{Filter: f, IsRevival: true}, r.runOrDefer)
+	n += waived
 	if len(r.parents) == 0 {
 		return n, err
 	}
 	more, parentsErr := r.reviveParents(ctx)
 	return n + more, cmp.Or(err, parentsErr)
+}
+
+// waive turns off the checks whose errors the filter names, for the selected jobs whose retry is due or has begun. RunNow has nothing else
+// to do for them.
+func (o *Operator) waive(ctx context.Context, f query.Filter) (int64, error) {
+	waivers := f.Waivers()
+	if waivers == 0 {
+		return 0, nil
+	}
+	f.NarrowTo(slices.Concat(rules.ReadyStates, []jobtable.State{jobtable.Held, jobtable.InWork}))
+	return o.change(ctx, query.Query{Filter: f}, func(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+		if span.Followers > 0 || part.Is(jobtable.Cancelled) {
+			return 0, nil
+		}
+		return 1, notes.Waive(p, &part, waivers)
+	})
 }
 
 // awaitHistory waits for the history if that may decide whether a dead job comes back; see ids.HasLaterSuccess.
@@ -82,6 +103,12 @@ func (o *Operator) classifyForRevival(ctx context.Context, f *query.Filter) {
 
 // runOrDefer calls runNow, except that it adds a dead job with children to r.parents, to be revived later. It is a changeFunc.
 func (r *Revival) runOrDefer(p *ledger.Partition, span, part jobtable.Job) (int64, error) {
+	if waivers := r.filter.Waivers(); waivers != 0 && span.Followers == 0 { // failed jobs share a span only on a full disk
+		if err := notes.Waive(p, &part, waivers); err != nil {
+			return 0, err
+		}
+		span = part
+	}
 	if !part.State.IsDead() {
 		return r.operator.runNow(p, span, part)
 	}
@@ -130,10 +157,14 @@ func (r *Revival) staysDead(p *ledger.Partition, job *jobtable.Job) (bool, error
 // replaceEarlierVersions supersedes all selected dead jobs of an id except the last, so that only the last is revived. It finishes the
 // superseded workflows at once, so that the last job waits for their undos.
 func (r *Revival) replaceEarlierVersions(p *ledger.Partition, job *jobtable.Job) error {
-	earlier, err := ids.SupersedeEarlierVersions(p.Queue, job, func(p *ledger.Partition, version jobtable.Job) bool {
+	selects := func(p *ledger.Partition, version jobtable.Job) bool {
 		staysDead, err := r.staysDead(p, &version)
 		return !staysDead && err == nil && r.selects(p, version)
-	})
+	}
+	if f := &r.filter; f.Offset != nil && (f.Partition != nil || len(p.Queue.Partitions()) == 1) {
+		selects = nil
+	}
+	earlier, err := ids.SupersedeEarlierVersions(p, job, selects)
 	if err != nil {
 		return err
 	}
@@ -188,10 +219,19 @@ func (o *Operator) endWait(p *ledger.Partition, span, part jobtable.Job, e rules
 	}
 	e.IsSuperseded = part.State.IsDead() && part.Is(jobtable.Superseded)
 	keys.AddMissingKey(p, &part)
-	err := notes.Hurry(p, &part)
-	if err == nil && part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
-		e.IsDuplicate, err = o.ids.IsDuplicate(p, part.ID, nil, true)
+	if part.State.IsDead() && part.ID != "" && !e.IsSuperseded {
+		blocker, err := o.ids.Blocker(p, part.ID, nil, true)
+		if err != nil {
+			return 0, err
+		}
+		e.IsDuplicate = blocker.Partition != nil
+		if e.IsDuplicate && blocker.Refusal(ids.KindsAt(p.Key(part.Offset))) != "" {
+			p.Queue.Drops.Warn("job stays dead while a job of another kind has its id", "queue", p.Queue.Name, "id", part.ID,
+				"partition", p.TP, "offset", part.Offset)
+			return 0, nil
+		}
 	}
+	err := notes.Hurry(p, &part)
 	if err == nil {
 		err = p.ApplyToAll(span, part, e)
 	}

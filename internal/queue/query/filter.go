@@ -47,9 +47,16 @@ func (f *Filter) Wants(state jobtable.State) bool {
 	return state != jobtable.Unclassified && state != jobtable.Uncommitted
 }
 
-// CancelsOpenUndos reports whether a cancel with this filter is meant for open undos too. One by a key or an id is meant for the workflow,
-// and must not remove the undo that an earlier cancel has started.
-func (f *Filter) CancelsOpenUndos() bool { return f.Kind != "" || f.Offset != nil }
+// CancelsUndos reports whether a cancel with this filter names undos. One by a state, a key or an id is meant for workflows, and must not
+// remove the undo that an earlier cancel has started.
+func (f *Filter) CancelsUndos() bool {
+	return f.Kind != "" || f.Offset != nil || rules.IsHeldUndo(f.Error) || rules.IsHeldUndo(f.ErrorKind)
+}
+
+// Waivers returns the checks whose errors the filter names, and which RunNow therefore turns off.
+func (f *Filter) Waivers() kafka.Waivers {
+	return kafka.WaiversIn(f.Error) | kafka.WaiversIn(f.ErrorKind)
+}
 
 // RepeatsWork reports whether RunNow with this filter revives a dead job even if a later job of its id has succeeded. Only an offset names
 // that job, since both have the id.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -23,7 +24,8 @@ func (r *Reader) GetBy(ctx context.Context, query Query) (Job, error) {
 		return Job{}, r.queue.UnknownID("")
 	}
 	query.Expected = 1
-	var dead *Job
+	query.wantsLast = true
+	var dead, refused *Job
 	var unreadable error
 scan:
 	for job, err := range r.Scan(ctx, query) {
@@ -32,6 +34,8 @@ scan:
 			return Job{}, err
 		case err != nil:
 			unreadable = errors.Join(unreadable, err)
+		case rules.IsOfOtherKind(&job.Status): // it has never had the id
+			refused = &job
 		case job.Status.State.IsDead():
 			if dead == nil || job.Status.Time >= dead.Status.Time {
 				dead = &job
@@ -42,6 +46,7 @@ scan:
 			return job, nil
 		}
 	}
+	dead = cmp.Or(dead, refused)
 	switch {
 	case unreadable != nil:
 		return Job{}, unreadable

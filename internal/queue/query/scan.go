@@ -45,6 +45,7 @@ type Query struct {
 	// it has.
 	Sample int
 
+	wantsLast  bool // only the job of an id that has ended last counts, so most of its dead jobs are left out
 	hasHistory bool // the queue has one, so the finished jobs come from there
 }
 

@@ -202,9 +202,15 @@ func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err err
 	if p.Table.Spans(jobtable.ByOffset)+p.Table.Spans(jobtable.AcceptedIDs) == 0 {
 		return nil, nil
 	}
-	var locations []jobtable.Location
-	if p.HasDead() { // the search costs more than all the rest
-		if locations, err = p.Topic.Jobs.DeadWithID(id); err != nil {
+	var offsets []int64
+	switch {
+	case !p.HasDead() || !slices.ContainsFunc(rules.DeadStates, query.Wants): // the search costs more than all the rest
+	case query.Offset != nil:
+		if 0 <= *query.Offset && *query.Offset < p.Table.Next() {
+			offsets = []int64{*query.Offset}
+		}
+	default:
+		if offsets, err = ids.DeadIn(p, id, query.wantsLast); err != nil {
 			return nil, err
 		}
 	}
@@ -212,20 +218,17 @@ func jobsWithID(p *ledger.Partition, query *Query) (jobs []jobtable.Job, err err
 	if err != nil {
 		return nil, err
 	}
-	if found && owner.IsOpen() && !slices.Contains(locations, owner.Location) {
-		locations = append(locations, owner.Location)
+	if found && owner.IsOpen() && owner.Partition == p.TP.Partition {
+		offsets = append(offsets, owner.Offset)
 	}
-	slices.SortFunc(locations, func(a, b jobtable.Location) int { return cmp.Compare(a.Offset, b.Offset) })
+	slices.Sort(offsets)
 
-	for _, at := range locations {
-		if at.Partition != p.TP.Partition {
-			continue
-		}
-		job, err := currentJob(p, at.Offset)
+	for _, offset := range slices.Compact(offsets) {
+		job, err := currentJob(p, offset)
 		if err != nil {
 			return nil, err
 		}
-		if job.State != jobtable.Finished {
+		if job.ID == id && job.State != jobtable.Finished {
 			jobs = append(jobs, job)
 		}
 	}

@@ -16,6 +16,8 @@ const (
 	TimeCame
 	// In Deferred.
 	TxnEnded
+	// In Retrying, before the first attempt: what the job was Postponed for is over.
+	Unpostponed
 	// In Held.
 	GotSlot
 	// In any state that waits: it has to ask for a slot again, since PerKey has changed or an earlier job is held.
@@ -73,7 +75,11 @@ const (
 
 // MayAdmit reports whether the event can end a job's wait for a time, a transaction or a slot.
 func (k EventKind) MayAdmit() bool {
-	return k == Classified || k == TimeCame || k == TxnEnded || k == Requeued || k == RanNow || k == Woken || k == Rescheduled
+	switch k {
+	case Classified, TimeCame, TxnEnded, Unpostponed, Requeued, RanNow, Woken, Rescheduled:
+		return true
+	}
+	return false
 }
 
 // keepsLease reports whether the event can happen to a job in work without ending its attempt.
@@ -100,6 +106,7 @@ type Event struct {
 	IsDuplicate   bool // Classified, RanNow: another job blocks its id
 	IsSuperseded  bool // Classified, RanNow: a later record has replaced it already
 	IsBehindTxn   bool // where MayAdmit: an earlier record of the partition waits for the end of a transaction
+	CoversEarlier bool // Superseded: so are all earlier dead jobs of its id and kind in the partition
 	WasHeld       bool // GotSlot: it has really waited for the slot
 	IsUnclaimed   bool // SetAside: no worker runs its kind
 	IsAlone       bool // Started: no other job of the queue runs beside it

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"unicode"
 
@@ -33,6 +34,21 @@ const (
 
 // IsHeldUndo reports whether the reason of a dead job is that of a held undo.
 func IsHeldUndo(reason string) bool { return strings.HasPrefix(reason, heldUndoPrefix) }
+
+// otherKindPrefix begins the reason of a job whose id belongs to a job of another kind. The queue knows such a job by it, so it must never
+// change.
+const otherKindPrefix = "another kind has the id: "
+
+// ReasonOtherKind returns the reason of a job of the kind own, whose id belongs to a job of the kind other.
+func ReasonOtherKind(id, own, other string) string {
+	return fmt.Sprintf("%s%.100q belongs to a job of kind %.100q, so one of kind %.100q cannot have it; put the kind into the id, or if "+
+		"the kind has been renamed, list its former name", otherKindPrefix, id, other, own)
+}
+
+// IsOfOtherKind reports whether a job is dead with a ReasonOtherKind.
+func IsOfOtherKind(job *jobtable.Job) bool {
+	return job.State.IsDead() && job.Attempts == 0 && strings.HasPrefix(job.Reason, otherKindPrefix)
+}
 
 // CauseOf returns the reason of a cancelled job if that says why it was cancelled, and "" if it is only its last error.
 func CauseOf(reason string) string {

@@ -44,6 +44,9 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		r.endWait(&job, e)
 	case TxnEnded:
 		r.admit(&job, e)
+	case Unpostponed:
+		job.RetryAt = r.Steady
+		r.admit(&job, e)
 	case GotSlot:
 		job.Set(jobtable.HasSlot)
 		if e.WasHeld {
@@ -61,6 +64,7 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		job.Since = r.Wall
 		r.admit(&job, e)
 	case Rescheduled:
+		job.State = jobtable.Scheduled // see IsEarly
 		job.NotBefore = e.Until
 		job.Since = max(e.Until, min(job.Since, r.Wall))
 		job.RetryAt = 0
@@ -68,6 +72,7 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 
 	case Started:
 		job.State = jobtable.InWork
+		job.NotBefore = 0
 		job.Attempts = min(job.Attempts, math.MaxInt32-1) + 1
 		job.Set(jobtable.Started)
 		job.Clear(jobtable.Overdue)
@@ -142,6 +147,10 @@ func Transition(job jobtable.Job, e *Event, r Rules) jobtable.Job {
 		r.runNow(&job, e)
 	case Superseded:
 		job.Set(jobtable.Superseded)
+		job.Clear(jobtable.Replaces)
+		if e.CoversEarlier {
+			job.Set(jobtable.Replaces)
+		}
 	case Cancelled:
 		job.Reason = cmp.Or(e.Reason, job.Reason)
 		r.withdraw(&job, jobtable.Cancelled)
@@ -212,12 +221,13 @@ func (r Rules) block(job *jobtable.Job, until int64) {
 	job.State = jobtable.Scheduled
 }
 
-// IsEarly reports whether the job must not start yet.
+// IsEarly reports whether the job must not start yet. A job that has had an attempt waits for a time only once, so it does not return to
+// that wait if the wall clock steps back.
 func (r Rules) IsEarly(job *jobtable.Job) bool {
 	if sabotage.On(sabotage.JobEarly) {
 		return false
 	}
-	return job.NotBefore > max(r.Wall, 0)
+	return job.NotBefore > max(r.Wall, 0) && (job.State == jobtable.Scheduled || !job.Is(jobtable.Started))
 }
 
 // IsLimited reports whether the job needs a slot.

@@ -114,10 +114,6 @@ func delaysNextJob(p *ledger.Partition, e *jobtable.Ending) bool {
 	switch {
 	case !holdsID(e):
 		return false
-	case e.IsTree && !p.Queue.MayHaveUndos(): // a replaced handler may run on for long, and has nothing to undo
-		job, _, _ := jobAt(p, e.Offset)
-		totals, err := p.Table.NoteTotals(e.Offset)
-		return !job.Is(jobtable.Replaced) || totals.OpenChildren > 0 || err != nil
 	case e.IsTree:
 		return true
 	}

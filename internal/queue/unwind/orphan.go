@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 
+	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/notes"
 	"github.com/runnelmq/runnel/internal/queue/rules"
@@ -30,12 +31,10 @@ func (u *Unwinder) ReplaceOrphan(p *ledger.Partition, child *jobtable.Job) (isRe
 	return err == nil, err
 }
 
-// WillBeUndone reports whether an event is the success of an orphan that has undos. It returns false after an error.
+// WillBeUndone reports whether an event is the success of an orphan whose work its own undos or those of its parent reverse. It returns
+// false after an error.
 func WillBeUndone(p *ledger.Partition, job *jobtable.Job, e *rules.Event) bool {
-	if e.Kind != rules.Accepted || !job.Is(jobtable.IsChild) || !job.Is(jobtable.HasNotes) || !p.Queue.MayHaveUndos() {
-		return false
-	}
-	if totals, _ := p.Table.NoteTotals(job.Offset); totals.Undos == 0 {
+	if e.Kind != rules.Accepted || !(ids.HasOwnUndos(p, job) || ids.IsUndoneByParent(p, job)) {
 		return false
 	}
 	isUndone, _ := isOrphan(p.Key(job.Offset))

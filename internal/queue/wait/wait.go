@@ -82,6 +82,10 @@ func (w *call) awaitEnd(ctx context.Context) (job query.Job, hasEnded bool, err 
 	} else {
 		return job, true, err
 	}
+	if l := w.handler; l != nil && !l.HasEnded() && l.Job().Is(jobtable.Replaced) && l.JobID() == w.watch.key.id {
+		return job, false, fmt.Errorf("%w: a handler cannot wait for the job that replaces it, which starts only after the handler",
+			kafka.ErrInvalidConfig)
+	}
 	if q.IsReadOnly {
 		return job, false, fmt.Errorf("%w: the job is open, and nothing runs it", kafka.ErrReadOnly)
 	}

@@ -11,6 +11,8 @@ type Store interface {
 	Get(key []byte, fn func(value []byte) error) (found bool, err error)
 	// Scan calls fn for the keys in [from, to) in order, until it returns false. Key and value are valid during the call.
 	Scan(from, to []byte, fn func(key, value []byte) (more bool)) error
+	// ScanBack is Scan in reverse order.
+	ScanBack(from, to []byte, fn func(key, value []byte) (more bool)) error
 	// HasRaisedFormat reports whether earlier releases refuse the store, so that the forms of format 3 may be written.
 	HasRaisedFormat() bool
 }
@@ -201,4 +203,35 @@ func (d *draft) saved() {
 	d.clearIsStaged = false
 	d.notesCleared = d.notesCleared && !d.notesClearIsStaged
 	d.notesClearIsStaged = false
+}
+
+// scanBack is scan in reverse order.
+func (d *draft) scanBack(from, to string, fn func(key, value []byte) (more bool)) (err error) {
+	pending := d.changesFrom(from)
+	pending = pending[:len(pending)-len(d.changesFrom(max(from, to)))]
+	more := true
+	// takePending visits the changes from a key on, and reports whether one of them has that key.
+	takePending := func(key string) (isChanged bool) {
+		for more && len(pending) > 0 && pending[len(pending)-1].key >= key {
+			last := &pending[len(pending)-1]
+			pending = pending[:len(pending)-1]
+			isChanged = last.key == key
+			more = last.deleted || fn([]byte(last.key), last.value)
+		}
+		return isChanged
+	}
+
+	if from < to && !d.hides(from) {
+		err = d.store.ScanBack(d.storedKey(from), d.storedKey(to), func(key, value []byte) bool {
+			key = key[len(d.prefix):]
+			if isChanged := takePending(string(key)); more && !isChanged {
+				more = fn(key, value)
+			}
+			return more
+		})
+	}
+	if err == nil {
+		takePending(from)
+	}
+	return err
 }

@@ -23,6 +23,9 @@ const (
 	kindDeadID = 'd'
 	kindDelta  = 'y'
 
+	kindDeadFacts     = 'f'
+	kindAcceptedKinds = 'j'
+
 	// These kinds are under AllPartitions too. Package meta uses 'x'.
 	kindMailbox        = 'b'
 	kindBox            = 'c'
@@ -52,6 +55,10 @@ func CheckKey(partition int32, key, value []byte) (err error) {
 		_, err = decodeOwner(value)
 	case partition == AllPartitions && kind == kindDelta:
 		err = decodeDelta(value, func(*op) error { return nil })
+	case partition == AllPartitions && kind == kindDeadFacts:
+		_, err = decodeDeadFacts(value)
+	case partition == AllPartitions && kind == kindAcceptedKinds:
+		_, _, err = decodeAcceptedKinds(value)
 	case partition == AllPartitions:
 		err = checkMailKey(key, value)
 	case kind == kindKeyQueue:

@@ -447,6 +447,8 @@ func FuzzCheckKey(f *testing.F) {
 			f.Add(partition != "0", []byte(suffix), []byte(store.keys[key]))
 		}
 	}
+	f.Add(true, []byte("fa"), unhex("12 02 0e"))
+	f.Add(true, []byte("ja"), unhex("12 02 6b"))
 	f.Add(false, []byte(Entry{}.key(Arrivals)), unhex("02 04 06 0c 0e"))
 	f.Fuzz(func(t *testing.T, isOfTopic bool, key, value []byte) {
 		var partition int32

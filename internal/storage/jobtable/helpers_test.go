@@ -74,6 +74,20 @@ func (s *fakeStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)
 	}
 }
 
+func (s *fakeStore) ScanBack(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	var keys []string
+	err := s.Scan(from, to, func(key, _ []byte) (more bool) {
+		keys = append(keys, string(key))
+		return true
+	})
+	for _, key := range slices.Backward(keys) {
+		if err != nil || !fn([]byte(key), []byte(s.keys[key])) {
+			break
+		}
+	}
+	return err
+}
+
 // fakeBatch is a Batch for a fakeStore.
 type fakeBatch struct {
 	store *fakeStore

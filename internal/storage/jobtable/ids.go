@@ -2,7 +2,7 @@ package jobtable
 
 import (
 	"cmp"
-	"maps"
+	"math"
 	"slices"
 )
 
@@ -40,7 +40,7 @@ type ids struct {
 	draft  draft
 	filter idFilter
 	owners map[string]youngOwner
-	dead   map[string]map[Location]bool // young changes: whether a dead job with the id is there
+	dead   map[string][]youngDead // by location
 }
 
 type youngOwner struct {
@@ -84,16 +84,9 @@ func (ids *ids) update(partition int32, old, job *Job) {
 		ids.free(id)
 	}
 
-	if old.State.IsDead() == job.State.IsDead() {
-		return
+	if old.State.IsDead() != job.State.IsDead() {
+		ids.setDead(id, youngDead{at, job.State.IsDead()})
 	}
-	if ids.dead == nil {
-		ids.dead = map[string]map[Location]bool{}
-	}
-	if ids.dead[id] == nil {
-		ids.dead[id] = map[Location]bool{}
-	}
-	ids.dead[id][at] = job.State.IsDead()
 }
 
 // checkpoint moves the young changes to the draft.
@@ -108,11 +101,11 @@ func (ids *ids) checkpoint() {
 		}
 	}
 	for id, changes := range ids.dead {
-		for at, isDead := range changes {
-			if isDead {
-				ids.draft.set(deadIDKey(id, at), nil)
+		for _, young := range changes {
+			if young.isDead {
+				ids.draft.set(deadIDKey(id, young.Location), nil)
 			} else {
-				ids.draft.delete(deadIDKey(id, at))
+				ids.draft.delete(deadIDKey(id, young.Location))
 			}
 		}
 	}
@@ -135,27 +128,6 @@ func (t *Topic) Owner(id string) (owner Owner, found bool, err error) {
 		return err
 	})
 	return owner, found && err == nil, err
-}
-
-// DeadWithID returns the locations of the dead jobs with an id, in order.
-func (t *Topic) DeadWithID(id string) (_ []Location, err error) {
-	prefix := deadIDPrefix(id)
-	isDead := map[Location]bool{}
-	scanErr := t.ids.draft.scan(prefix, prefix+"\xff", func(key, _ []byte) (more bool) {
-		var at Location
-		at, err = decodeLocation(key[len(prefix):])
-		isDead[at] = true
-		return err == nil
-	})
-	if err := cmp.Or(scanErr, err); err != nil {
-		return nil, err
-	}
-
-	maps.Copy(isDead, t.ids.dead[id])
-	maps.DeleteFunc(isDead, func(_ Location, isDead bool) bool { return !isDead })
-	return slices.SortedFunc(maps.Keys(isDead), func(a, b Location) int {
-		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
-	}), nil
 }
 
 // ClearIDs forgets all ids of the topic, with their mail. Clear all of the topic's tables first.
@@ -186,6 +158,9 @@ func (t *Table) Has(owner Owner) (bool, error) {
 func (t *Table) Forget(id string, owner Owner) error {
 	if !owner.IsOpen() {
 		isListed, err := t.Has(owner)
+		if err == nil {
+			err = t.topic.forgetKinds(id, owner.List)
+		}
 		if err != nil {
 			return err
 		}
@@ -208,6 +183,9 @@ func (t *Table) ForgetEntry(list Index, e Entry) error {
 	id, isOwner, err := t.idAt(list, e)
 	if err == nil && list == AcceptedIDs && e.At <= t.sharedIDsUntil {
 		id, _, isOwner, err = t.ownerAt(list, e)
+	}
+	if err == nil && isOwner {
+		err = t.topic.forgetKinds(id, list)
 	}
 	if err != nil {
 		return err
@@ -257,4 +235,49 @@ func (t *Table) AcceptedAt(e Entry) (_ Job, ok bool, err error) {
 // AcceptedJob returns an owner in AcceptedIDs as a job.
 func (o *Owner) AcceptedJob(id string) Job {
 	return Job{Offset: o.Offset, State: Accepted, ID: id, Attempts: o.Attempts, Time: o.Time}
+}
+
+// SetAcceptedKinds stores the names of the kind of a job that was accepted at a time, for as long as its id is remembered.
+func (t *Topic) SetAcceptedKinds(id string, accepted int64, names []string) {
+	value := appendVarints(nil, accepted)
+	for _, name := range names {
+		value = appendText(value, name)
+	}
+	t.addToList(acceptedKindsList, id, value)
+}
+
+// AcceptedKinds returns what SetAcceptedKinds has stored for this accept, or nil.
+func (t *Topic) AcceptedKinds(id string, accepted int64) (names []string, _ error) {
+	err := t.getListed(acceptedKindsList, id, func(value []byte) error {
+		at, stored, err := decodeAcceptedKinds(value)
+		if at == accepted {
+			names = stored
+		}
+		return err
+	})
+	return names, err
+}
+
+// forgetKinds undoes SetAcceptedKinds for an id that leaves a list. It writes nothing in a topic without such keys.
+func (t *Topic) forgetKinds(id string, list Index) error {
+	if list != AcceptedIDs {
+		return nil
+	}
+	hasAny, err := t.hasListed(acceptedKindsList)
+	if hasAny {
+		t.removeFromList(acceptedKindsList, id)
+	}
+	return err
+}
+
+func decodeAcceptedKinds(v []byte) (accepted int64, names []string, _ error) {
+	r := reader{rest: v}
+	accepted = r.number()
+	for len(r.rest) > 0 && !r.failed {
+		names = append(names, r.text(math.MaxInt32))
+	}
+	if r.failed {
+		return 0, nil, corrupt("kind of a job id", v)
+	}
+	return accepted, names, nil
 }

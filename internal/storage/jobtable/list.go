@@ -129,13 +129,16 @@ const (
 	startList
 	dueStartList
 	droppedMessageList
+	deadFactsList
+	acceptedKindsList
 	topicLists
 )
 
 var topicListKinds = [topicLists]string{
 	mailboxList: string(kindMailbox), closedMailboxList: string(kindClosedMailbox), sendKeyAgeList: string(kindSendKeyAge),
 	undoMarkList: string(kindUndoMark), endingIDList: string(kindEndingID), startList: string(kindStart),
-	dueStartList: string(kindDueStart), droppedMessageList: string(kindDroppedMessage),
+	dueStartList: string(kindDueStart), droppedMessageList: string(kindDroppedMessage), deadFactsList: string(kindDeadFacts),
+	acceptedKindsList: string(kindAcceptedKinds),
 }
 
 func (t *Topic) firstListed(i int) (name string, ok bool, err error) {
@@ -156,4 +159,13 @@ func (t *Topic) addToList(i int, name string, value []byte) {
 func (t *Topic) removeFromList(i int, name string) {
 	t.buffered.delete(topicListKinds[i] + name)
 	t.lists[i].noteRemoved(name)
+}
+
+// getListed calls fn with the value of a key in one of the topic's lists, if there is such a key. An empty list costs no read.
+func (t *Topic) getListed(i int, name string, fn func(value []byte) error) error {
+	hasAny, err := t.hasListed(i)
+	if hasAny {
+		_, err = t.buffered.get(topicListKinds[i]+name, fn)
+	}
+	return err
 }

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // The notes of a job are keys that begin with its offset and one of these bytes. The numbers are stored.
@@ -244,6 +246,10 @@ type NoteTotals struct {
 	Indirect    int64 // the indirect descendants that it has ever had
 	Deadline    int64 // see AddDeadline; 0: none
 	HandedOrder int64 // the Order that its next undo gets in its parent; 0: it has handed over none
+
+	// And before these.
+	Build   int64         // of the program that has saved its last call; 0: not known
+	Waivers kafka.Waivers // that an operator has given it
 }
 
 // HasUndosOrDescendants reports whether the job has undos, or has ever had a descendant.
@@ -300,13 +306,17 @@ func (t *Table) SetNoteTotals(offset int64, n NoteTotals) {
 	if _, ok := t.totalsInWork[offset]; ok {
 		t.totalsInWork[offset] = n
 	}
-	v := appendVarints(make([]byte, 0, 32), n.Notes+n.Continued*RoundUnit, n.Bytes, n.Children, n.OpenChildren)
-	hasLastPart := n.Order != 0 || n.Indirect != 0 || n.Deadline != 0
-	if hasLastPart || n.Reached != 0 || n.HurriedAt != 0 {
+	v := appendVarints(make([]byte, 0, 48), n.Notes+n.Continued*RoundUnit, n.Bytes, n.Children, n.OpenChildren)
+	hasBuild := n.Build != 0 || n.Waivers != 0
+	hasOrder := hasBuild || n.Order != 0 || n.Indirect != 0 || n.Deadline != 0
+	if hasOrder || n.Reached != 0 || n.HurriedAt != 0 {
 		v = appendVarints(v, n.Reached, n.RevivedAt, n.HurriedAt)
 	}
-	if hasLastPart {
+	if hasOrder {
 		v = appendVarints(v, n.Order, n.Events, n.Undos, n.Indirect, n.Deadline, n.HandedOrder)
+	}
+	if hasBuild {
+		v = appendVarints(v, n.Build, int64(n.Waivers))
 	}
 	t.writeNote(offset, noteTotals, "", v)
 }
@@ -325,6 +335,10 @@ func decodeNoteTotals(v []byte) (NoteTotals, error) {
 		for _, field := range [...]*int64{&totals.Order, &totals.Events, &totals.Undos, &totals.Indirect, &totals.Deadline, &totals.HandedOrder} {
 			*field = r.upTo(math.MaxInt64 - 1)
 		}
+	}
+	if len(r.rest) > 0 {
+		totals.Build = r.number()
+		totals.Waivers = kafka.Waivers(r.number())
 	}
 	if r.failed {
 		return NoteTotals{}, corrupt("totals of notes", v)

@@ -126,10 +126,14 @@ func (m *model) compareID(id string) {
 			want = append(want, dead.at)
 		}
 	}
-	slices.SortFunc(want, func(a, b Location) int {
-		return cmp.Or(cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
-	})
-	if got, ok := read(m, func() ([]Location, error) { return m.topic.DeadWithID(id) }); ok {
+	slices.SortFunc(want, func(a, b Location) int { return compareLocations(b, a) })
+	before := AfterAll
+	if skipped := m.rng.IntN(len(want) + 1); skipped > 0 {
+		before, want = want[skipped-1], want[skipped:]
+	}
+	limit := 1 + m.rng.IntN(4)
+	want = append([]Location(nil), want[:min(len(want), limit)]...)
+	if got, ok := read(m, func() ([]Location, error) { return m.topic.DeadBefore(id, before, limit) }); ok {
 		kit.Eq(m, "dead jobs with id "+id, got, want)
 	}
 }

@@ -272,7 +272,7 @@ type Summary struct {
 	PerKey int64
 	// Steady is a clock in ms that advances with the monotonic clock while the engine runs. Wall was read together with it.
 	Steady, Wall int64
-	// Event is at or above each Arrival.Event and Owner.Event of the table.
+	// Event is at or above each Arrival.Event and Owner.Event of the table, and 1024 times the end of each of its jobs with an id.
 	Event int64
 
 	sequence       int64

@@ -32,9 +32,12 @@ func (tr *Translation) Run() error {
 	if err := tr.forEachKey(&tr.From.buffered, kindOwner, tr.addOwner); err != nil {
 		return err
 	}
+	if err := tr.forEachKey(&tr.From.buffered, kindDeadFacts, tr.addDeadFacts); err != nil {
+		return err
+	}
 	for _, kind := range []byte{
 		kindMailbox, kindBox, kindClosedMailbox, kindSendKey, kindMessage, kindDueStart, kindStart, kindSendKeyAge, kindUndoMark,
-		kindDroppedMessage,
+		kindDroppedMessage, kindAcceptedKinds,
 	} {
 		if err := tr.forEachKey(&tr.From.buffered, kind, tr.addTopicKey); err != nil {
 			return err
@@ -46,7 +49,17 @@ func (tr *Translation) Run() error {
 // addTopicKey adds a key that has no offset.
 func (tr *Translation) addTopicKey(key, value []byte) error {
 	tr.To.buffered.set(string(key), bytes.Clone(value))
-	return checkMailKey(key, value)
+	return CheckKey(AllPartitions, key, value)
+}
+
+func (tr *Translation) addDeadFacts(key, value []byte) error {
+	facts, err := decodeDeadFacts(value)
+	if err != nil || int(facts.LastDeath.Partition) >= len(tr.Offsets) {
+		return err
+	}
+	facts.LastDeath.Offset = tr.Offsets[facts.LastDeath.Partition].Of(facts.LastDeath.Offset)
+	tr.To.SetDeadFacts(string(key[1:]), facts)
+	return nil
 }
 
 // commit stores the changes of To. It always writes a checkpoint, since a delta cannot describe what keepSlotTaken does.

@@ -51,6 +51,8 @@ type iterator interface {
 	First() bool
 	SeekGE(key []byte) bool
 	Next() bool
+	Last() bool
+	Prev() bool
 	Valid() bool
 	Key() []byte
 	Value() []byte

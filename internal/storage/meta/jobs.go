@@ -143,3 +143,28 @@ func (j jobStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) 
 	}
 	return j.s.checkLost(before, read)
 }
+
+// ScanBack implements jobtable.Store, as Scan does.
+func (j jobStore) ScanBack(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	before := j.s.knownDamage()
+	read := span{from, to}
+	end := bytes.Clone(to) // a second attempt continues below it
+	err := j.s.readIsolating(func(db database) error {
+		it, err := db.Iterate(from, bytes.Clone(end))
+		if err != nil {
+			return readError(err)
+		}
+		for ok := it.Last(); ok; ok = it.Prev() {
+			end = append(end[:0], it.Key()...)
+			if !fn(it.Key(), it.Value()) {
+				read.From = end
+				break
+			}
+		}
+		return readError(it.Close())
+	})
+	if err != nil {
+		return err
+	}
+	return j.s.checkLost(before, read)
+}

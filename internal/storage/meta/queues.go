@@ -97,7 +97,7 @@ type Setting struct {
 	Label, Zero         string // its title on the page; what the command prints if it is not set
 	Key                 string // its name for Kafka clients; "": they do not see it
 	Default, Min, Max   int64  // for Kafka clients, with durations in ms. A Min of 0 makes the setting optional.
-	NotOnCluster        string // completes "a cluster's queues ..."; "" if they have the setting
+	NotOnCluster        string // completes "share groups ..."; "" if they have the setting
 }
 
 // field returns the setting's field in holder, and the factor that converts the field's value to the unit of Number.

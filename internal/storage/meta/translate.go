@@ -130,6 +130,7 @@ func translatedFloor(table *jobtable.Table, original *jobtable.Summary) QueueFlo
 		floor.Jobs.PerKey = original.PerKey
 		floor.Jobs.Steady = original.Steady
 		floor.Jobs.Wall = original.Wall
+		floor.Jobs.Event = original.Event
 	}
 	return floor
 }
@@ -162,12 +163,20 @@ func (s snapshotStore) Get(key []byte, fn func(value []byte) error) (found bool,
 func (s snapshotStore) HasRaisedFormat() bool { return s.store.HasRaisedFormat() }
 
 func (s snapshotStore) Scan(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	return s.scan(from, to, iterator.First, iterator.Next, fn)
+}
+
+func (s snapshotStore) ScanBack(from, to []byte, fn func(key, value []byte) (more bool)) error {
+	return s.scan(from, to, iterator.Last, iterator.Prev, fn)
+}
+
+func (s snapshotStore) scan(from, to []byte, first, next func(iterator) bool, fn func(key, value []byte) (more bool)) error {
 	it, err := s.snapshot.Iterate(from, to)
 	if err != nil {
 		return readError(err)
 	}
-	for ok := it.First(); ok && fn(it.Key(), it.Value()); {
-		ok = it.Next()
+	for ok := first(it); ok && fn(it.Key(), it.Value()); {
+		ok = next(it)
 	}
 	if err := it.Close(); err != nil {
 		return readError(err)

@@ -192,7 +192,7 @@ type JobsChanged struct {
 	MayRunUndos bool `json:"may_run_undos,omitzero"`
 	// HeldUndos counts the held undos that RunJobsNow leaves out.
 	HeldUndos int `json:"held_undos,omitzero"`
-	// OpenUndos counts the open undos that CancelJobs leaves out.
+	// OpenUndos counts the undos, open or dead, that CancelJobs leaves out.
 	OpenUndos int `json:"open_undos,omitzero"`
 	// Warnings are sentences on what a repair of one of these jobs would warn of. They are sent as notes too, and contain no job ids.
 	Warnings []string `json:"warnings,omitzero"`
@@ -277,7 +277,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		if c.revives && job.HasLaterSuccess {
 			o.Notef("a later job with the id %s has succeeded, so its work is done twice", quoted(Text(job.ID)))
 		}
-		if c.cancels && staysOpen(&job, &f) {
+		if c.cancels && isSparedUndo(&job, &f) {
 			sums.OpenUndos++
 			continue
 		}
@@ -289,7 +289,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 				sums.Places.Add(placeOf(&job).TopicPartition, job.Offset)
 			}
 		}
-		risks.add(c, &job, b.now())
+		risks.add(c, &job, &f, b.now())
 		mayGiveWay = mayGiveWay || (job.State == stream.JobDead && job.ID != "" && job.HasNotes)
 		sums.Jobs++
 		o.Progress(Progress{What: "jobs", Done: int64(sums.Jobs)})
@@ -315,7 +315,7 @@ func (c jobChange) survey(ctx context.Context, b backendClient, jobs *stream.Job
 		o.Notef("this leaves out %s; select such a job by its offset or its error", count(sums.HeldUndos, "held undo"))
 	}
 	if sums.OpenUndos > 0 {
-		o.Notef("this leaves out %s; select such a job by its offset or its kind", count(sums.OpenUndos, "open undo"))
+		o.Notef("this leaves out %s; select such a job by its offset or its kind", count(sums.OpenUndos, "undo"))
 	}
 	sums.MayRunUndos = c.revives && mayGiveWay && ctx.Err() == nil && holdsUndos(ctx, b, req.Group)
 	if sums.MayRunUndos {

@@ -25,10 +25,10 @@ func staysHeld(job *stream.Job, f *stream.JobFilter) bool {
 	return job.State == stream.JobDead && rules.IsHeldUndo(job.LastError) && !filter.ReleasesHeldUndos()
 }
 
-// staysOpen reports whether a job is an open undo that Cancel with this filter leaves out.
-func staysOpen(job *stream.Job, f *stream.JobFilter) bool {
-	filter := query.Filter{Offset: f.Offset, Kind: f.Kind}
-	return job.IsUndo && job.State != stream.JobDead && !filter.CancelsOpenUndos()
+// isSparedUndo reports whether a job is an undo that Cancel with this filter leaves out.
+func isSparedUndo(job *stream.Job, f *stream.JobFilter) bool {
+	filter := query.Filter{Offset: f.Offset, Kind: f.Kind, Error: f.Error, ErrorKind: f.ErrorKind}
+	return job.IsUndo && !filter.CancelsUndos()
 }
 
 // warnOfLateUndosAfterRun adds an effect if bringing the dead job back can lead to a late undo, or if the job is one.

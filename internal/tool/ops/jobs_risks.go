@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/query"
 	"github.com/runnelmq/runnel/internal/queue/rules"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -16,10 +18,15 @@ type changeRisks struct {
 	releasedUndos  int
 	passedSteps    int
 	beyondDeadline int
+	waived         kafka.Waivers
 }
 
 // add counts a job that the change applies to.
-func (r *changeRisks) add(c jobChange, selected *stream.Job, now time.Time) {
+func (r *changeRisks) add(c jobChange, selected *stream.Job, f *stream.JobFilter, now time.Time) {
+	if c.revives {
+		filter := query.Filter{Error: f.Error, ErrorKind: f.ErrorKind}
+		r.waived |= filter.Waivers()
+	}
 	switch {
 	case c.cancels && selected.IsUndo:
 		r.cancelledUndos++
@@ -51,5 +58,11 @@ func (r *changeRisks) warnings(ctx context.Context, b backendClient, queue Text)
 		"this runs %s; unless such a job finds its effect by a token, it reverses the work of a later job with its workflow's id")
 	warn(r.beyondDeadline, "dead job", "the deadline of %s has passed; such a job is only cancelled, and its undos run")
 	warn(r.passedSteps, "dead job", "%s had continued after the step that it died of, which does not run again; use retry-step for such a job")
+	if r.waived&kafka.WaivesRenamedField != 0 {
+		warnings = append(warnings, "these jobs then run even if a field still looks renamed, with zero in that field")
+	}
+	if r.waived&kafka.WaivesNewSteps != 0 {
+		warnings = append(warnings, "these jobs then run their new steps, so a step that has been renamed runs a second time")
+	}
 	return warnings
 }

@@ -198,7 +198,7 @@ func (v *visit) describeJobChange(s *confirmScreen, name string) error {
 	}
 	if sums.OpenUndos > 0 {
 		s.Sequel += fmt.Sprintf(" This leaves out %s. Cancel such a job by itself, or by its kind.",
-			english.Plural(sums.OpenUndos, "open undo", "open undos"))
+			english.Plural(sums.OpenUndos, "undo", "undos"))
 	}
 	for _, warning := range sums.Warnings {
 		s.Warnings = append(s.Warnings, capitalized(warning)+".")

@@ -122,7 +122,8 @@ func TestChangeOfAListWarnsAsThatOfOneJob(t *testing.T) {
 		const cancel, run = "?queue=q&state=dead&change=cancel", "?queue=q&state=dead&change=run"
 
 		s.confirm(s.start("undone", "undo:broken sleep:nap") + "&change=cancel")
-		warns(cancel, "cancels 1 undo; what such a job should reverse stays", ops.PlanCancelJobs, ops.JobRequest{})
+		warns(cancel, "leaves out 1 undo", ops.PlanCancelJobs, ops.JobRequest{})
+		warns(cancel+"&kind=script", "cancels 1 undo; what such a job should reverse stays", ops.PlanCancelJobs, ops.JobRequest{Kind: "script"})
 
 		s.start("passed", "finally:broken+step:pay")
 		warns(run, "1 dead job had continued after the step", ops.PlanRunJobsNow, ops.JobRequest{})

@@ -115,6 +115,7 @@ func (s *saveCall) arguments(c *codec) {
 	c.bytes(&s.note.Value)
 	number(c, &s.note.Position)
 	c.flag(&s.note.SettlesDoubt)
+	number(c, &s.note.Build)
 	number(c, &s.note.Began)
 	c.flag(&s.note.IsInner)
 	c.text(&s.note.Box)

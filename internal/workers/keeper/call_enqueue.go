@@ -2,10 +2,12 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/queue/wait"
 )
@@ -146,19 +148,24 @@ func (*readReplacementsCall) serve(ctx context.Context, in *incoming) error {
 }
 
 // Announce implements backend.Intake.
-func (in intake) Announce(ctx context.Context, id string, record ledger.Place) {
+func (in intake) Announce(ctx context.Context, id string, record ledger.Place, kinds []string) error {
 	c := in.client
-	request := announceCall{id: id, record: record}
-	if err := c.write(ctx, in.queue, &request, c.isBrief); err != nil {
+	request := announceCall{id: id, record: record, kinds: kinds}
+	switch err := c.write(ctx, in.queue, &request, c.isBrief); {
+	case errors.Is(err, kafka.ErrInvalidRecord):
+		return err
+	case err != nil:
 		c.logger.Warn(client.WarnUnannounced, "queue", in.queue, "id", id, "error", err)
-		return
+	default:
+		c.onePartition.Store(in.queue, request.hasOnePartition)
 	}
-	c.onePartition.Store(in.queue, request.hasOnePartition)
+	return nil
 }
 
 type announceCall struct {
 	id     string
 	record ledger.Place
+	kinds  []string
 
 	hasOnePartition bool
 }
@@ -166,6 +173,7 @@ type announceCall struct {
 func (a *announceCall) arguments(c *codec) {
 	c.text(&a.id)
 	c.place(&a.record)
+	list(c, &a.kinds, (*codec).text)
 }
 
 func (a *announceCall) results(c *codec) { c.flag(&a.hasOnePartition) }
@@ -176,5 +184,5 @@ func (a *announceCall) serve(ctx context.Context, in *incoming) error {
 		return err
 	}
 	a.hasOnePartition = q.Intake.HasOnePartition()
-	return q.Intake.Announce(ctx, a.id, a.record)
+	return q.Intake.Announce(ctx, a.id, a.record, a.kinds)
 }

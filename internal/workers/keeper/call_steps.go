@@ -63,9 +63,10 @@ func (c *codec) memory(m *client.Memory) {
 		c.require(n.Value != nil)
 	})
 	c.text(&m.Next)
-	for _, field := range [...]*int64{&m.Count, &m.Bytes, &m.Reached, &m.RevivedAt, &m.HurriedAt} {
+	for _, field := range [...]*int64{&m.Count, &m.Bytes, &m.Reached, &m.RevivedAt, &m.HurriedAt, &m.Build} {
 		number(c, field)
 	}
+	number(c, &m.Waivers)
 	c.flag(&m.WasInterrupted)
 }
 

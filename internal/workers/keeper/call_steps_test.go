@@ -180,7 +180,8 @@ func withCounter(t *testing.T, fn func(t *testing.T, k *countingKeeper, q *job.Q
 			events = append(events, fmt.Sprintf("%d#%d:%v", j.Args, j.Attempt, err == nil))
 			return err
 		})
-		kit.Must(counter.Enqueue(t.Context(), q, 0, stream.JobID("a"), stream.Replace(0)))(t)
+		kit.Must(q.Jobs().Cancel(t.Context(), stream.JobFilter{ID: "a"}))(t)
+		kit.Must(counter.Enqueue(t.Context(), q, 0, stream.JobID("a")))(t)
 		fn(t, k, q, func() string {
 			mu.Lock()
 			defer mu.Unlock()

@@ -65,8 +65,10 @@ func sampleCalls() []call {
 	}
 	note := client.Note{
 		Name: "n", Value: []byte("v"), Position: 5, SettlesDoubt: true, Began: 6, IsInner: true, Box: "b", Message: 7, IsUndo: true,
+		Build: 8,
 	}
 	memory := client.Memory{
+		Build: 9, Waivers: kafka.WaivesNewSteps,
 		Notes: []client.SavedNote{{Name: "n", Value: []byte("v")}}, Next: "o", Count: 2, Bytes: 3, Reached: 4, RevivedAt: 5, HurriedAt: 6,
 		WasInterrupted: true,
 	}
@@ -104,14 +106,14 @@ func sampleCalls() []call {
 		&recallCall{noteArguments{id, "n"}, memory},
 		&ticketCall{place, ticket},
 		&readReplacementsCall{},
-		&announceCall{"id", place, true},
+		&announceCall{"id", place, []string{"kind"}, true},
 		&peekCall{noteArguments{id, "n"}, true, client.Arrival{Value: []byte("v"), Time: 1, Number: 2}},
 		&childrenCall{id, []string{"c"}, []stream.ChildJob{child}},
 		&beginStepCall{lease: id, step: client.RunningStep{Name: "s", Began: 1}},
 		&repairCall{operator.Repair{Kind: operator.RemoveMessage, At: place, ID: "id", Name: "b", Message: 7, IsDryRun: true}, []string{"s"}},
 		&timelineCall{place, "id", []timeline.Entry{{At: place,
 			Kind: "k", Name: "n", Outcome: "o", Time: 1, End: 2, Until: 3, Count: 4, Worker: "w", Error: "e", Box: "b", Value: []byte("v"),
-			Message: 5, IsInner: true}}},
+			Message: 5, Position: 6, IsInner: true}}},
 		&noteCall{"id", "n", []byte("v"), true},
 		&paceCall{pace: &backend.Pace{OldestReady: 1, Accepted: 2, Lagging: "why"}},
 		&declareCall{worker: "w", declared: declared},

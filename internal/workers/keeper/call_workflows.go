@@ -114,7 +114,7 @@ func (t *timelineCall) results(c *codec) {
 		for _, field := range [...]*string{&e.Kind, &e.Name, &e.Outcome, &e.Worker, &e.Error, &e.Box} {
 			c.text(field)
 		}
-		for _, field := range [...]*int64{&e.Time, &e.End, &e.Until, &e.Count, &e.Message} {
+		for _, field := range [...]*int64{&e.Time, &e.End, &e.Until, &e.Count, &e.Message, &e.Position} {
 			number(c, field)
 		}
 		c.flag(&e.IsInner)

@@ -14,7 +14,7 @@ import (
 // What carries the calls is the same in all versions: the handshake, the pings, and the bytes of a reply that has only an error.
 // So any two processes can connect. Each learns the other's version in the handshake, and if they differ, neither lets a call
 // through: see CheckVersion and Refusal.
-const Version int16 = 2
+const Version int16 = 3
 
 // FirstVersion begins the range of versions in each handshake, which ends with the sender's own. A peer of version 1 gives up
 // for good at a range without it, and only retries after a Refusal.

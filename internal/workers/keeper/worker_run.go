@@ -9,6 +9,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/lease"
 	"github.com/runnelmq/runnel/stream"
@@ -47,7 +48,7 @@ func (w *Worker) Run(ctx context.Context, fn func(ctx context.Context, d *stream
 		Driver: r, Life: w.life, Handler: fn,
 		Interceptors: client.HandlerInterceptors[*stream.Delivery](w.config.Interceptors),
 		Workers:      w.config.Workers, DrainTimeout: w.config.DrainTimeout, Backoff: &w.backoff,
-		Logger: w.client.logger, Queue: w.config.Group,
+		Logger: w.client.logger, Queue: w.config.Group, NotAfter: internals.NotAfter,
 	}
 	err := loop.Run(ctx)
 	if cause := context.Cause(ctx); endsRun(cause) {

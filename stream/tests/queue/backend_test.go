@@ -175,7 +175,7 @@ func enqueueThroughIntake(r *queueRig, intake api.Intake) ledger.Place {
 	kit.Eq(t, "its kind", kit.Must(intake.TicketAt(ctx, at(0)))(t).Kind, "mail")
 	r.ok(intake.ReadReplacements(ctx))
 	r.enqueue("", "new", stream.JobID("p"), stream.Replace(0))
-	intake.Announce(ctx, "p", at(2))
+	r.ok(intake.Announce(ctx, "p", at(2), nil))
 	return at(2)
 }
 

@@ -378,8 +378,8 @@ func TestKeyOrderBehindAnOpenTransaction(t *testing.T) {
 	})
 }
 
-// A timestamp after the due time does not let a retry start early when the clock steps back.
-func TestDueTimeIgnoresTheTimestamp(t *testing.T) {
+// A job that has started never waits for its due time again when the clock steps back, whatever its timestamp. (G8)
+func TestRetryDoesNotWaitForTheDueTimeAgain(t *testing.T) {
 	for name, years := range map[string]int{"past": -10, "present": 0, "future": 10} {
 		withJobTopics(t, name, 0, func(r *queueRig, c stream.QueueConfig) {
 			q := r.queue(c)
@@ -390,8 +390,7 @@ func TestDueTimeIgnoresTheTimestamp(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			r.ok(q.Release(r.ctx, time.Second, r.receive(q, 0, "job#1")...))
 			r.skew.Store(int64(-time.Hour))
-			r.receiveWithin(time.Minute, q, 0, "")
-			r.receiveWithin(time.Hour, q, 0, "job#2")
+			r.receiveWithin(time.Minute, q, 0, "job#2")
 		})
 	}
 }

@@ -58,6 +58,8 @@ func TestNextRoundYieldsToAnUnreadReplacement(t *testing.T) {
 		time.AfterFunc(open, func() { rig.Report(t, tx.Commit(r.ctx)) })
 		kit.Is(r.t, old.Finish(r.ctx, nil, jobRecord("old again", stream.JobID("poll"))), stream.ErrLeaseLost)
 		time.Sleep(open)
+		r.receive(q, 0, "") // the attempt that it replaces continues
+		r.ok(q.Accept(r.ctx, old))
 		r.take(q, "new#1")
 	})
 }

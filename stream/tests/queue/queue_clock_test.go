@@ -138,3 +138,31 @@ func TestQueueExpiresInShortRuns(t *testing.T) {
 		}
 	})
 }
+
+// Only a jump that a running queue has seen is a cause for a warning, and only if something is kept for it.
+func TestQueueWarnsOfAJumpOnlyIfItKeepsSomething(t *testing.T) {
+	withRunnelRig(t, aboutTheEngine, 0, func(t *testing.T, r *queueRig) {
+		var log kit.Log
+		r.o.Logger = log.Logger()
+		r.ok(r.admin().AlterTopic(r.ctx, "jobs", map[string]string{"retention.ms": "31536000000", "runnel.delete.finished": "true"}))
+		var q stream.Queue
+		for range 3 {
+			r.crash()
+			r.skew.Add(int64(10 * 24 * time.Hour))
+			r.start()
+			q = r.queue(keepsAWeek)
+			r.workAndCollect(q)
+			time.Sleep(time.Minute)
+		}
+		kit.Eq(t, "warnings after long pauses", log.Count("level=WARN msg=\"wall clock"), 0)
+
+		r.crash()
+		r.start()
+		q = r.queue(stream.QueueConfig{KeepFinished: 1000 * 24 * time.Hour})
+		for warnings, jump := range []time.Duration{clockError, 1000 * 24 * time.Hour} {
+			r.skew.Add(int64(jump))
+			r.workAndCollect(q)
+			kit.Eq(t, "warnings of the queue", log.Count("the queue's expired jobs stay"), warnings)
+		}
+	})
+}

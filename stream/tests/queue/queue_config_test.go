@@ -325,8 +325,8 @@ func TestQueuePerKeyChanges(t *testing.T) {
 	})
 }
 
-// A lower PerKey also takes places from jobs that have started, and that a step of the clock has made early again.
-func TestQueuePerKeyFallsForJobsThatArePutOff(t *testing.T) {
+// A lower PerKey also takes places from jobs that have started, and whose due time is ahead again after a step of the clock.
+func TestQueuePerKeyFallsAfterAStepOfTheClock(t *testing.T) {
 	withQueueRig(t, 0, func(t *testing.T, r *queueRig) {
 		r.enqueue("a", "0", in(time.Second))
 		r.enqueue("a", "1", in(time.Second))
@@ -334,13 +334,12 @@ func TestQueuePerKeyFallsForJobsThatArePutOff(t *testing.T) {
 		q := r.queue(stream.QueueConfig{PerKey: 2})
 		r.ok(q.Release(r.ctx, 0, r.receive(q, 2, "0#1 1#1")...))
 		r.skew.Store(int64(-time.Hour))
-		r.receive(q, 0, "")
 		r.ok(q.Close(r.ctx))
 
 		q = r.queue(stream.QueueConfig{PerKey: 1})
-		r.receive(q, 0, "")
-		time.Sleep(2 * time.Hour)
 		r.receive(q, 0, "0#2")
+		time.Sleep(time.Second)
+		r.receive(q, 0, "")
 	})
 }
 
