@@ -169,6 +169,9 @@ func TestOldDirectories(t *testing.T) {
 		if numberOfArchive(t, version) >= firstWithAgain {
 			t.Run(version+"/"+oldAgain, func(t *testing.T) { openOldAgain(t, filepath.Join(home, oldAgain), 2*time.Minute, false) })
 		}
+		if numberOfArchive(t, version) >= firstWithWaivers {
+			t.Run(version+"/"+oldWaivers, func(t *testing.T) { openOldWaivers(t, filepath.Join(home, oldWaivers)) })
+		}
 		if numberOfArchive(t, version) >= firstWithPages {
 			t.Run(version+"/"+oldPages, func(t *testing.T) { openOldPages(t, filepath.Join(home, oldPages)) })
 		}
@@ -352,6 +355,7 @@ func makeOldDirs(t *testing.T, archive string) {
 	makeOldProcessorDir(t, filepath.Join(home, oldProcessor))
 	makeOldHeldDir(t, filepath.Join(home, oldHeld))
 	makeOldAgainDir(t, filepath.Join(home, oldAgain))
+	makeOldWaiversDir(t, filepath.Join(home, oldWaivers))
 	makeOldTimeDir(t, filepath.Join(home, oldTime))
 	makeOldImportsDir(t, filepath.Join(home, oldImports))
 	makeOldShardsDir(t, filepath.Join(home, oldShards))
