@@ -152,7 +152,7 @@ func TestTickKeepsItsTokenAfterALostMachine(t *testing.T) {
 		for _, isServer := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", server=", isServer), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					server := streamtest.Kafka(t, streamtest.WithRemote(stream.Remote{Interval: 20 * time.Second})) // a stop takes time
+					server := streamtest.Kafka(t, streamtest.WithRemote(stream.Remote{Interval: 25 * time.Second})) // no upload is due at the tick
 					r := &rig{t: t, eng: server.Engine, client: server.Engine}
 					if isServer {
 						r.client = connectWorker(t, server)
