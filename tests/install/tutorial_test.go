@@ -47,7 +47,8 @@ func TestTutorial(t *testing.T) {
 	kit.Eq(t, "the state", s.call("GET", "/jobs/hello-kim", nil), "finished\n")
 	s.call("POST", "/signups/lee", url.Values{"to": {"lee@example.com"}})
 	s.await(`sent "please confirm" to "lee@example.com"`)
-	kit.Eq(t, "the answer", s.call("POST", "/signups/hello-kim", nil), "the id is taken by a job of the kind mail\n")
+	kit.Eq(t, "the answer", s.call("POST", "/signups/lee", nil), "started already\n")
+	kit.Contains(t, s.call("POST", "/signups/hello-kim", nil), `belongs to a job of kind "mail"`)
 	s.kill()
 
 	s = startMailer(t, dir, mailer)

@@ -41,7 +41,7 @@ func addRoutes(q *job.Queue) {
 	route("POST /signups/{id}", func(r *http.Request) (string, error) {
 		ticket, err := Signup.Enqueue(r.Context(), q, r.FormValue("to"), stream.JobID(r.PathValue("id")))
 		if ticket.Duplicate {
-			return "the id is taken by a job of the kind " + ticket.Kind, err
+			return "started already", err
 		}
 		return "started", err
 	})
