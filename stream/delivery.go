@@ -105,7 +105,7 @@ func (d *Delivery) Finish(ctx context.Context, result []byte, next ...Record) er
 	}
 	records := d.copyNext(next)
 	if d.setsTokens(records) {
-		d.deriveTokens("", records)
+		d.setTokensOfFinish(records)
 	}
 	return d.attempt().Finish(ctx, result, records)
 }

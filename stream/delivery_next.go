@@ -55,7 +55,7 @@ func (d *Delivery) setTokensOfSave(note *client.Note, next []Record) (err error)
 		}
 	}
 	if !isSet {
-		d.deriveTokens(note.Name, next)
+		deriveTokens("job "+d.Token()+" "+note.Name, next)
 		return nil
 	}
 	for i := range next {
@@ -64,10 +64,16 @@ func (d *Delivery) setTokensOfSave(note *client.Note, next []Record) (err error)
 	return nil
 }
 
-// deriveTokens gives each record a token that is derived from the job's. If the job runs again after a restore, its records get the
-// same tokens. call must name a call that the job makes only once.
-func (d *Delivery) deriveTokens(call string, next []Record) {
-	deriver := identity.Deriver{Origin: "job " + d.Token() + " " + call}
+// setTokensOfFinish derives the tokens from the whole job, since after a restore it may need another number of rounds.
+func (d *Delivery) setTokensOfFinish(next []Record) {
+	origin := &hidden.Of(d).origin
+	deriveTokens("end of "+origin.record.NameOfAllRounds(origin.queue, origin.first), next)
+}
+
+// deriveTokens gives each record a token that is derived from the name of a call that a job makes only once. If the job runs again
+// after a restore, its records get the same tokens.
+func deriveTokens(call string, next []Record) {
+	deriver := identity.Deriver{Origin: call}
 	for i := range next {
 		r := &next[i]
 		r.Headers = records.WithToken(r.Headers, deriver.Token(r.Topic, r.Key, r.Value, r.Headers))

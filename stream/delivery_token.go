@@ -10,6 +10,7 @@ type deliveryOrigin struct {
 	queue  string
 	record identity.Record
 	offset int64 // the record's current offset
+	first  identity.FirstRound
 }
 
 // Bind attaches a new delivery to its queue and its attempt, and records the job's identity. It also removes a derived token
@@ -17,7 +18,7 @@ type deliveryOrigin struct {
 // other use of the delivery.
 func (in *deliveryInside) Bind(d *Delivery, queue string, a attempt) {
 	in.Attempt = a
-	in.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset}
+	in.origin = deliveryOrigin{queue, d.Record.cutOrigin(), d.Offset, identity.FirstRoundOf(d.Headers)}
 	d.Headers = identity.HideDerivedToken(d.Headers)
 }
 
@@ -35,7 +36,8 @@ func (r *Record) cutOrigin() identity.Record {
 //
 // A job also keeps its token if a restore has lost it, and its source enqueues it again. That holds for
 //
-//   - the records of Finish and of the first Save of a name, which include the children and undos of package job;
+//   - the records of Finish, in whichever round it is called, and of the first Save of a name, which include the children and undos
+//     of package job;
 //   - the jobs that a handler of package state produces;
 //   - a tick of package cron, and the job that a stored message of job.SendOrStart starts.
 //

@@ -17,8 +17,10 @@ import (
 func TestTokensAfterALostMachine(t *testing.T) {
 	const orders = 20
 	pay := job.Kind[string]{Name: "pay"}
+	finish := func(ctx ctxType, j *textJob, payment stream.Record) error { return j.Finish(ctx, nil, payment) }
 	for name, order := range map[string]func(ctx ctxType, j *textJob, payment stream.Record) error{
-		"next job": func(ctx ctxType, j *textJob, payment stream.Record) error { return j.Finish(ctx, nil, payment) },
+		"next job":                  finish,
+		"next job of another round": finish,
 		"child": func(ctx ctxType, _ *textJob, payment stream.Record) error {
 			return errOf(job.All[struct{}](ctx, "pay", payment))
 		},
@@ -36,12 +38,17 @@ func TestTokensAfterALostMachine(t *testing.T) {
 					t.Skip("only an engine has a remote copy")
 				}
 				runRig(t, kind, stream.Options{Remote: &stream.Remote{Store: memstore.New()}}, job.Config{}, func(r *rig) {
-					run := func() {
+					run := func(continues bool) {
 						pay.Handle(r.q, func(_ ctxType, j *textJob) error {
 							r.record(j.Token())
 							return nil
 						})
-						r.run(func(ctx ctxType, j *textJob) error { return order(ctx, j, kit.Must(pay.Record(r.q, "10 EUR"))(r)) })
+						r.run(func(ctx ctxType, j *textJob) error {
+							if continues && j.Args != "again" {
+								return j.Continue(ctx, "again")
+							}
+							return order(ctx, j, kit.Must(pay.Record(r.q, "10 EUR"))(r))
+						})
 					}
 					for i := range orders {
 						id := fmt.Sprint("order-", i)
@@ -51,7 +58,7 @@ func TestTokensAfterALostMachine(t *testing.T) {
 						}
 					}
 					kit.Check(r, r.eng.WaitRemote(r.Context()))
-					run()
+					run(name == "next job of another round")
 					kit.Advance(900 * time.Millisecond)
 
 					r.eng = streamtest.LoseDisk(r, r.eng)
@@ -60,7 +67,7 @@ func TestTokensAfterALostMachine(t *testing.T) {
 					}
 					r.stop()
 					r.open()
-					run()
+					run(false)
 					r.wantDistinctEvents(2*orders, orders)
 				})
 			})

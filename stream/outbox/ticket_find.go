@@ -10,7 +10,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/internals"
-	"github.com/runnelmq/runnel/internal/queue/records"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/job"
 )
@@ -53,7 +53,7 @@ func (t Ticket) findOwn(ctx context.Context) (own *stream.Job, others []stream.J
 		if err != nil {
 			return nil, nil, err
 		}
-		if j.ID == t.Token || cmp.Or(headerOf(j.Record, records.HeaderOutboxRow), headerOf(j.Record, tokenHeader)) == t.Token {
+		if j.ID == t.Token || cmp.Or(headerOf(j.Record, identity.HeaderFirstRow), headerOf(j.Record, tokenHeader)) == t.Token {
 			return &j, nil, nil
 		}
 		j.Value = nil // an id may have many jobs

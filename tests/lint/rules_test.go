@@ -116,7 +116,7 @@ var queueParts = map[string][]string{
 	"stats":      {"ledger", "rules", "records"},
 	"ledger":     {"rules", "records", "clock"},
 	"rules":      nil,
-	"records":    nil,
+	"records":    {"identity"},
 	"clock":      nil,
 	"stall":      nil,
 	"overload":   nil,

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/runnelmq/runnel/internal/kafka"
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -14,17 +15,13 @@ type Round struct {
 	Number int64 // from 2
 }
 
-// Contents adds these headers for a job that has continued. No record in a log has them.
-const (
-	// HeaderRound has the number of the round, in decimal.
-	HeaderRound = "runnel.round"
-	// HeaderOutboxRow has the value of the record's own kafka.HeaderOutbox.
-	HeaderOutboxRow = kafka.HeaderOutbox + ".row"
-)
+// HeaderRound has the number of the round, in decimal. Contents adds it for a job that has continued, with identity.HeaderFirstRow and
+// identity.HeaderFirstContent. No record in a log has these headers.
+const HeaderRound = "runnel.round"
 
 // IdentifiesJob reports whether a header stands for one job or one of its rounds, so that no other record may inherit it.
 func IdentifiesJob(h kafka.Header) bool {
-	return h.Key == kafka.HeaderOutbox || h.Key == HeaderOutboxRow || h.Key == HeaderRound
+	return h.Key == kafka.HeaderOutbox || h.Key == HeaderRound || h.Key == identity.HeaderFirstRow || h.Key == identity.HeaderFirstContent
 }
 
 // WithoutToken returns a copy of the headers without those that identify a job. The copy has room for one more header.
@@ -45,14 +42,15 @@ func (r *Record) Contents() (value []byte, headers []kafka.Header) {
 	}
 	for i := range headers {
 		if headers[i].Key == kafka.HeaderOutbox {
-			headers[i].Key = HeaderOutboxRow
+			headers[i].Key = identity.HeaderFirstRow
 		}
 	}
 	// Workers of all releases derive the job's tokens from kafka.HeaderOutbox. The new headers go first, because identity.HeaderOrigin
 	// has to stay last.
 	token := kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(r.Round.Token)}
 	number := kafka.Header{Key: HeaderRound, Value: strconv.AppendInt(nil, r.Round.Number, 10)}
-	return r.Round.Value, slices.Insert(headers, 0, token, number)
+	content := kafka.Header{Key: identity.HeaderFirstContent, Value: []byte(identity.ContentDigest(identity.Checksum(r.Key, r.Value)))}
+	return r.Round.Value, slices.Insert(headers, 0, token, number, content)
 }
 
 // ContentSize returns about how many bytes the record has with its Contents.
