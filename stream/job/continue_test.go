@@ -319,10 +319,12 @@ func TestArgumentsOfARoundUseTheCodecAndItsLimit(t *testing.T) {
 func TestUndosOfAllRoundsHaveALimit(t *testing.T) {
 	kit.LongOnly(t, "notes 100 000 undos")
 	withDaysRig(t, job.Config{}, func(r *rig) {
+		// Larger undos would fill MaxJobNoteBytes first.
+		undo := stream.Record{Topic: "jobs", Headers: []stream.Header{{Key: stream.HeaderKind, Value: []byte(refund.Name)}}}
 		r.enqueue("a")
 		r.run(func(ctx ctxType, j *textJob) error {
 			r.record("round")
-			return cmp.Or(r.undo(ctx, "seats", make([]string, 5000)...), j.Continue(ctx, "b"))
+			return cmp.Or(job.Undo(ctx, "seats", slices.Repeat([]stream.Record{undo}, 5000)...), j.Continue(ctx, "b"))
 		})
 		kit.Advance(time.Minute)
 		r.wantJob("a", stream.JobDead, 1, "the job has 105000 undos, and can continue with 100000")
