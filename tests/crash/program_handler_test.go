@@ -331,7 +331,7 @@ func (a *flowAttempt) step(ctx context.Context, c *flowCall) (string, error) {
 		<-ctx.Done()
 	}
 	if c.duration > 0 && !kit.Pause(ctx, c.duration) || reply == replyLost {
-		if ctx.Err() == context.Canceled {
+		if ctx.Err() == context.Canceled || errors.Is(context.Cause(ctx), stream.ErrJobCancelled) { // the latter also at NotAfter
 			a.report(flowEvent{what: stepCut, call: c})
 		}
 		return "", ctx.Err()
