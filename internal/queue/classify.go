@@ -276,7 +276,7 @@ func (p *partition) checkID(job *jobtable.Job, rec *records.Record, e *rules.Eve
 		}
 		e.IsDuplicate = true
 		q.Intake.NoteDuplicate(job.ID, p.Key(job.Offset), blocker.Key)
-		return nil
+		return q.starter.TakeBack(p.Partition, rec, job.ID)
 	}
 }
 

@@ -127,6 +127,40 @@ func TestMessageStartsAtMostOneJob(t *testing.T) {
 	})
 }
 
+// The transaction puts a record of the id before that of the start, and keeps the queue from reading either.
+func TestStartThatLosesItsIDToAnotherJobComesLater(t *testing.T) {
+	for name, reads := range map[string]bool{"unread": false, "read": true} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, job.Config{}, func(r *rig) {
+				if r.cluster != nil {
+					r.Skip("an elected keeper refuses the message behind an open transaction")
+				}
+				ctx := r.Context()
+				producer := kit.Must(r.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "rival"}))(r)
+				defer func() { kit.Check(r, producer.Close(ctx)) }()
+				tx := kit.Must(producer.Begin(ctx))(r)
+				kit.Must(tx.ProduceSync(ctx, new(r.startOf("chat", "rival"))))(r)
+				r.postOrStart("chat", "1", "a")
+				kit.Check(r, tx.Commit(ctx))
+
+				r.run(func(ctx ctxType, j *textJob) error {
+					if j.Args == "rival" && !reads {
+						r.record("rival")
+						return nil
+					}
+					return r.readOne(ctx, j)
+				})
+				if reads {
+					r.settled("rival:a")
+				} else {
+					r.settled("rival a:a")
+				}
+				r.wantLog(0, "without reading its messages")
+			})
+		})
+	}
+}
+
 func TestMessageStartsNoJobAfterACancelOrADeath(t *testing.T) {
 	for name, c := range map[string]struct {
 		end  error

@@ -104,7 +104,7 @@ var queueParts = map[string][]string{
 	"member":     {"lease", "kinds", "poison", "ledger", "rules", "records", "clock"},
 	"lease":      {"mail", "ids", "kinds", "notes", "poison", "stats", "ledger", "rules", "records", "clock", "callnote"},
 	"unwind":     {"ids", "notes", "timeline", "ledger", "rules", "callnote", "identity"},
-	"mail":       {"ids", "notes", "timeline", "ledger", "rules"},
+	"mail":       {"ids", "notes", "timeline", "ledger", "rules", "records"},
 	"ids":        {"succession", "ledger", "rules", "records", "identity"},
 	"keys":       {"ledger", "rules", "records"},
 	"kinds":      {"ledger", "rules", "records"},

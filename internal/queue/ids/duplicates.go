@@ -109,7 +109,7 @@ func (r *Registry) isBlockedBy(p, other *ledger.Partition, id string, owner *job
 	}
 	isInWindow := owner.List == jobtable.AcceptedIDs && q.IsInWindow(owner.Time, at.wall)
 	if isInWindow && rec != nil {
-		isStart, err := r.isStart(p, rec.Offset, id)
+		isStart, err := r.IsStart(p, rec.Offset, id)
 		if err != nil {
 			return false, err
 		}

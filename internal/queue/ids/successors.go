@@ -161,8 +161,8 @@ func (r *Registry) ExpectStart(p *ledger.Partition, offset int64, id string) err
 	return nil
 }
 
-// isStart reports whether ExpectStart has been called for a record that replaces no job.
-func (r *Registry) isStart(p *ledger.Partition, offset int64, id string) (bool, error) {
+// IsStart reports whether ExpectStart has been called for a record that replaces no job.
+func (r *Registry) IsStart(p *ledger.Partition, offset int64, id string) (bool, error) {
 	if err := r.LoadSuccessorsOf(p); err != nil {
 		return false, err
 	}

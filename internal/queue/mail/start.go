@@ -53,8 +53,8 @@ func (m *mailbox) addStart(l *Letter, message int64) {
 	}
 }
 
-// skipSpentStarts removes the spent starts from a message on, and returns the first that is not spent, or nil.
-func (m *mailbox) skipSpentStarts(q *ledger.Queue, from int64) (*jobtable.MessageStart, error) {
+// skipSpentStarts returns the first start from a message on that is not spent, or nil. It removes those before it, unless keeps is set.
+func (m *mailbox) skipSpentStarts(q *ledger.Queue, from int64, keeps bool) (*jobtable.MessageStart, error) {
 	for {
 		start, err := m.topic.Jobs.StartFrom(&m.Mailbox, max(from, m.StartsFrom))
 		if start == nil || err != nil {
@@ -66,6 +66,10 @@ func (m *mailbox) skipSpentStarts(q *ledger.Queue, from int64) (*jobtable.Messag
 		}
 		if !start.IsSpent {
 			return start, nil
+		}
+		if keeps {
+			from = start.Message + 1
+			continue
 		}
 		box, err := m.topic.Jobs.Box(&m.Mailbox, start.Box)
 		if err != nil {

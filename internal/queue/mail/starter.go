@@ -13,6 +13,7 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/ids"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
+	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/internal/storage/jobtable"
 )
 
@@ -23,6 +24,7 @@ import (
 //  2. The starter commits the record of one start in a transaction, which also marks the start as spent (pin.go). So no crash lets
 //     a message start two jobs. The record is a successor of the id until it is read, and no other start is enqueued meanwhile.
 //  3. The due start ends when any job opens with the id.
+//  4. If another record was first, so that the start's record is a duplicate, the message gets its start back.
 //
 // Its memory grows with the number of due starts.
 type Starter struct {
@@ -174,7 +176,7 @@ func (s *Starter) start(id string) (*Pin, error) {
 		return nil, s.endDue(id)
 	}
 
-	switch start, err := m.skipSpentStarts(s.queue, due.From); {
+	switch start, err := m.skipSpentStarts(s.queue, due.From, false); {
 	case err != nil:
 		return nil, err
 	case start != nil:
@@ -183,6 +185,38 @@ func (s *Starter) start(id string) (*Pin, error) {
 		m.close(s.queue)
 	}
 	return nil, s.endDue(id)
+}
+
+// TakeBack gives a message its start again, if a record that is a duplicate was that start.
+func (s *Starter) TakeBack(p *ledger.Partition, rec *records.Record, id string) error {
+	if isStart, err := s.ids.IsStart(p, rec.Offset, id); !isStart {
+		return err
+	}
+	m, err := find(s.queue, id)
+	if m.topic == nil {
+		return err
+	}
+	// Earlier spent starts were removed before the record was enqueued. The message's own is gone if the other job has read it.
+	from := m.DeadUpTo + 1
+	start, err := m.topic.Jobs.StartFrom(&m.Mailbox, max(from, m.StartsFrom))
+	if start == nil || !start.IsSpent {
+		return err
+	}
+	open, err := s.ids.OpenHolder(id)
+	if err != nil {
+		return err
+	}
+	start.IsSpent = false
+	start.Record = jobtable.StartRecord{
+		Topic: p.TP.Topic, Partition: p.TP.Partition, Key: rec.Key, Value: rec.Value, Headers: rec.AppendHeaders(nil),
+	}
+	m.topic.Jobs.RemoveStart(start)
+	m.topic.Jobs.AddStart(start)
+	m.store(s.queue)
+	if open.Partition == nil {
+		s.MakeDue(m.topic, id, from)
+	}
+	return nil
 }
 
 // Begin begins to enqueue the due start of an id, and returns the pin for Await, or nil if no record is being enqueued. Call it after

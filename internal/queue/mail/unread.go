@@ -106,7 +106,9 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	}
 	if e.Kind == rules.Accepted || e.Kind == rules.Aborted {
 		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
-		if start, err := m.skipSpentStarts(q, from); start != nil || err != nil {
+		// The record of a spent start may be unread, and turn out to be a duplicate. The starter removes the others.
+		mayComeBack := starter.ids.HasSuccessor(old.ID)
+		if start, err := m.skipSpentStarts(q, from, mayComeBack); start != nil || err != nil {
 			starter.MakeDue(m.topic, old.ID, from) // if a next round comes, the due start ends without a record
 			return
 		}
