@@ -106,7 +106,7 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	}
 	if e.Kind == rules.Accepted || e.Kind == rules.Aborted {
 		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
-		// The record of a spent start may be unread, and turn out to be a duplicate. The starter removes the others.
+		// A spent start must stay while its record may be unread, since Starter.TakeBack needs it if that is a duplicate.
 		mayComeBack := starter.ids.HasSuccessor(old.ID)
 		if start, err := m.skipSpentStarts(q, from, mayComeBack); start != nil || err != nil {
 			starter.MakeDue(m.topic, old.ID, from) // if a next round comes, the due start ends without a record
