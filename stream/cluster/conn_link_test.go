@@ -461,7 +461,8 @@ func TestLinkIsProbedOnceForTheBuffer(t *testing.T) {
 		}})
 		create(t, c, "t", 1)
 		rs := append(noise("t", 1, 100_000), noise("t", 1, 500_000)...)
-		kit.Eq(t, "failures", failures(kit.Must(produceAll(t, c, stream.ProducerConfig{BatchSize: 1}, rs))(t)), nil)
+		config := stream.ProducerConfig{BatchSize: 200_000, Linger: time.Second} // the first batch waits for the second record
+		kit.Eq(t, "failures", failures(kit.Must(produceAll(t, c, config, rs))(t)), nil)
 		kit.Eq(t, "short probes", shortProbes.Load(), 1)
 	})
 }
