@@ -124,7 +124,8 @@
 //  2. The tail, which is any bytes after that end that are not zero, is copied to the quarantine directory, durably.
 //     Later segments are moved there.
 //  3. If there was a tail, the segment is cut and synced. Without the cut, a new batch of the same size could
-//     overwrite the torn one, and an old batch after it would look valid again. Without a tail or damage nothing is
+//     overwrite the torn one, and an old batch after it would look valid again. A segment that ends with its last
+//     batch is synced too, since an interrupted recovery may have cut it. Otherwise, without damage, nothing is
 //     synced, so the durable end starts at the recovery point, even if the log ends later.
 //  4. Producer state and open transactions come from the newest snapshot at or below the end, and the batches after it.
 //  5. If the log ends below its recovery point, Open fails with *kafka.CorruptError and changes nothing. If the lost

@@ -52,7 +52,9 @@ func (l *Log) cut(s *segment, tail bool, later []int64) error {
 			return err
 		}
 	}
-	if !tail && len(later) == 0 {
+	// A file without reserved space may have been cut by a recovery that was killed before its sync. The disk then still has the tail.
+	mayBeCut := l.o.Dirty && f.Size() == s.written.Load()
+	if !tail && len(later) == 0 && !mayBeCut {
 		return nil
 	}
 	if err := l.syncFile(f); err != nil {

@@ -339,6 +339,36 @@ func TestRecoveryMeetsAFullDisk(t *testing.T) {
 	}
 }
 
+// A recovery is killed after it has cut the tail, and before it has synced the cut. The next one finds no tail, and must still sync
+// before it takes appends. (A6)
+func TestCutOfAKilledRecoveryBecomesDurable(t *testing.T) {
+	sim := vfs.NewSim(1)
+	kit.Check(t, sim.Mkdir("/d"))
+	e := newEnv(t, sim, "/d")
+	l := e.open()
+	mustAppend(t, l, plain(val(0, 50)))
+	l.Abandon()
+	name, size := fileName(l.o.Dir, 0, suffixLog), len(plain(val(0, 50)))
+	whole := e.read(first + ".log")[:size:size]
+	kit.Check(t, writeFile(sim, name, append(whole, "a torn batch"...), true))
+	kit.Check(t, sim.SyncDir(l.o.Dir))
+
+	var killed *vfs.Sim
+	sim.OnOp(func(op vfs.Op) {
+		if op.Kind == vfs.OpTruncate && strings.HasSuffix(op.Name, suffixLog) {
+			killed = sim.Crash()
+		}
+	})
+	e.epoch++
+	e.open().Abandon()
+
+	e.fs = killed
+	e.epoch++
+	e.open().Abandon()
+	e.fs = killed.Cut(vfs.Cut{Keep: 0})
+	kit.Eq(t, "the segment after a power cut", e.read(first+".log"), whole)
+}
+
 // A partition with the longest topic name recovers from a torn tail: the quarantine file's name fits every file system.
 func TestQuarantineOfALongName(t *testing.T) {
 	e := diskEnv(t)
