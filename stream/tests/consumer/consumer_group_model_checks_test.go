@@ -45,6 +45,7 @@ func (g *stepModel) check() {
 		v.checkHandover(p, g.parts[p])
 	}
 	v.checkMembers()
+	v.updateSizes()
 	if !slices.ContainsFunc(g.members, func(m *stepMember) bool {
 		return m.at == inAssignor && time.Since(m.since) < modelLimit*5/4
 	}) {
@@ -93,7 +94,7 @@ func (v stepView) checkGenerations() {
 
 // checkHandover checks what has happened to a partition since the last check.
 func (v stepView) checkHandover(p stream.TopicPartition, part *stepPart) {
-	if m := v.byID[v.owners[p]]; m != nil && part.owner == "" && m.at != inPoll && !m.moved && part.number > m.seen {
+	if m := v.byID[v.owners[p]]; m != nil && part.owner == "" && m.cannotKnow(p.Topic, part) {
 		delete(v.owners, p) // it has the partition of a deleted topic
 	}
 	at, owner := v.info.Offsets[p].Offset, v.owners[p]
@@ -129,7 +130,49 @@ func (v stepView) checkHandover(p stream.TopicPartition, part *stepPart) {
 	if slices.ContainsFunc(v.members, func(m *stepMember) bool { return m.fenced && m.moved }) {
 		part.orphaned = time.Time{} // that owner may also have been an instance which another has replaced
 	}
+	if v.hasRebalancedTwice() {
+		part.orphaned = time.Time{} // one result of the assignor may have given it an owner, and the next taken it away
+	}
 	part.committed, part.owner = at, owner
+}
+
+// hasRebalancedTwice reports whether several members have started rebalances since the last check.
+func (v stepView) hasRebalancedTwice() bool {
+	moved := 0
+	for id := range v.shares {
+		if v.polls(id) && v.byID[id].moved {
+			moved++
+		}
+	}
+	return moved > 1 && v.info.Generation > v.sizes.generation+1
+}
+
+// cannotKnow reports whether a partition was created while the member was not polling, or after it had stopped subscribing to its topic.
+func (m *stepMember) cannotKnow(topic string, part *stepPart) bool {
+	hangs := m.at != inPoll && !m.moved
+	return hangs && part.number > m.seen || !slices.Contains(m.topics, topic) && part.number > m.subscribed
+}
+
+// topicSizes holds the numbers of partitions that the group's target may be for. A change of a topic wakes only its subscribers, so the
+// group need not know of it while none of them polls. That matters to round robin, where the size of one topic shifts the next.
+type topicSizes struct {
+	generation int32
+	possible   []map[string]int32 // the last is the present
+}
+
+func (v stepView) updateSizes() {
+	if v.info.Generation != v.sizes.generation {
+		v.sizes = topicSizes{generation: v.info.Generation}
+	}
+	v.sizes.possible = slices.DeleteFunc(v.sizes.possible, func(sizes map[string]int32) bool {
+		for id := range v.shares {
+			if v.polls(id) && slices.ContainsFunc(v.byID[id].topics, func(t string) bool { return sizes[t] != v.topics[t] }) {
+				return true
+			}
+		}
+		return maps.Equal(sizes, v.topics)
+	})
+	v.sizes.possible = append(v.sizes.possible, maps.Clone(v.topics))
 }
 
 // checkMembers checks that members stay and go as their timeouts say, and that those that poll know their share.
@@ -208,7 +251,7 @@ func (v stepView) checkProgress() {
 		stream.RangeAssignor(), stream.RoundRobinAssignor(), stepAssignor{nil, true}, stepAssignor{nil, false},
 	} {
 		if a.Name() == v.info.Assignor {
-			v.checkTarget(a.Assign(members, v.topics))
+			v.checkTarget(a, members)
 			return
 		}
 	}
@@ -226,14 +269,26 @@ func (v stepView) held(p stream.TopicPartition) bool {
 }
 
 // checkTarget serves the assignors whose result the model can compute.
-func (v stepView) checkTarget(target map[string][]stream.TopicPartition) {
+func (v stepView) checkTarget(a stream.Assignor, members []stream.GroupMember) {
+	var finding string
+	for _, sizes := range v.sizes.possible {
+		if finding = v.misplaced(a.Assign(members, sizes)); finding == "" {
+			return
+		}
+	}
+	v.fail("%s", finding)
+}
+
+// misplaced describes a partition that should be with the member whose target has it, or returns "".
+func (v stepView) misplaced(target map[string][]stream.TopicPartition) string {
 	for id, tps := range target {
 		for _, p := range tps {
 			if v.polls(id) && v.owners[p] != id && !v.held(p) {
-				v.fail("%v is due to %s, which polls, and is with %q", p, v.nameOf(id), v.nameOf(v.owners[p]))
+				return fmt.Sprintf("%v is due to %s, which polls, and is with %q", p, v.nameOf(id), v.nameOf(v.owners[p]))
 			}
 		}
 	}
+	return ""
 }
 
 // checkSticky serves the assignors that have a choice.

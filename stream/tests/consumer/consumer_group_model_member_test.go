@@ -51,6 +51,7 @@ type stepMember struct {
 	since      time.Time // when it got to at
 	busySince  time.Time // when it first hung since it last waited in a poll
 	seen       int       // stepModel.created when it last waited in a poll
+	subscribed int       // stepModel.created when it last subscribed
 	wake       chan struct{}
 	interrupt  func() // ends the poll or loop
 	topics     []string
@@ -210,6 +211,7 @@ func (m *stepMember) round() bool {
 		if topics, m.nextTopics = m.nextTopics, nil; topics != nil && !stop {
 			m.g.tell("%s subscribes to %v, regexp %v", m.name, topics, m.regexp)
 			m.topics, m.announced = topics, false
+			m.subscribed = m.g.created
 			if m.reads == "Poll" { // only the next Poll would finish the records of the last one
 				clear(m.finished)
 			}

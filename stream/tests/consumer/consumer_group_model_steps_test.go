@@ -44,6 +44,7 @@ type stepModel struct {
 	byID       map[string]*stepMember
 	identities []stream.GroupMetadata // all that members have had
 	generation int32                  // the highest that a member had at the last check
+	sizes      topicSizes
 	trace      []string
 }
 
@@ -277,6 +278,7 @@ func (g *stepModel) restart() {
 	g.use(eng)
 	for _, m := range g.byID {
 		m.since = time.Now() // sessions start again
+		m.seen = g.created   // a stored share has the names of topics, so it now stands for the present ones
 	}
 }
 
