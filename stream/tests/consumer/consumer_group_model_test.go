@@ -100,6 +100,7 @@ type modelMember struct {
 	name     string
 	rnd      *rand.Rand
 	next     map[stream.TopicPartition]int64 // next expected offset of each partition that it reads
+	sought   map[stream.TopicPartition]int64 // where it was before a Seek that has come after its last report of a commit
 	hand     []stream.Record                 // records whose loop body has not ended
 	bare     bool                            // without listener, interceptor and explicit commits
 	explicit bool                            // a synchronous explicit commit is under way
@@ -204,7 +205,7 @@ func (g *groupModel) fail(p stream.TopicPartition, format string, args ...any) {
 
 // live runs one consumer from creation to Close.
 func (g *groupModel) live(name string, slot int, r *rand.Rand, stop chan struct{}) {
-	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}}
+	m := &modelMember{g: g, name: name, rnd: r, next: map[stream.TopicPartition]int64{}, sought: map[stream.TopicPartition]int64{}}
 	coop := stream.CooperativeStickyAssignor()
 	c := stream.ConsumerConfig{
 		Group: "g", MaxWait: time.Duration(r.IntN(3)) * time.Second,
@@ -309,6 +310,7 @@ func (m *modelMember) act() bool {
 			to := m.rnd.Int64N(at + 1)
 			m.g.mu.Lock()
 			delete(m.next, p)
+			m.sought[p] = max(m.sought[p], at)
 			m.g.mu.Unlock()
 			if m.Seek(p, to) == nil {
 				m.g.mu.Lock()
@@ -471,8 +473,23 @@ func (m *modelMember) finish(rs []stream.Record) {
 
 func (m *modelMember) OnConsume([]stream.Record) {}
 
+// superseded returns the partitions of o in which another offset is stored by now. A member hears of an automatic commit at its next
+// poll. If it has lost its membership before that poll, other members may have committed since.
+func (m *modelMember) superseded(o stream.Offsets) (tps []stream.TopicPartition) {
+	if m.Group().MemberID != "" {
+		return nil
+	}
+	stored := rig.GroupOf(m.g.t, m.g.eng).Offsets
+	for p, commit := range o {
+		if now, ok := stored[p]; ok && now.Offset != commit.Offset {
+			tps = append(tps, p)
+		}
+	}
+	return tps
+}
+
 func (m *modelMember) OnCommit(o stream.Offsets) {
-	g := m.g
+	g, superseded := m.g, m.superseded(o)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, p := range slices.SortedFunc(maps.Keys(o), stream.TopicPartition.Compare) {
@@ -491,13 +508,18 @@ func (m *modelMember) OnCommit(o stream.Offsets) {
 			pm.last = at
 			continue
 		}
-		if at < pm.last {
-			g.fail(p, "%s commits %d by itself after %d", m.name, at, pm.last)
-		}
+		finished := m.sought[p] // the commit may have begun before the Seek
+		delete(m.sought, p)
 		for _, r := range m.hand {
-			if rig.TP(r.Topic, r.Partition) == p && at > r.Offset {
+			if rig.TP(r.Topic, r.Partition) == p && at > max(r.Offset, finished) {
 				g.fail(p, "%s commits %d by itself, and is at work on %d", m.name, at, r.Offset)
 			}
+		}
+		if slices.Contains(superseded, p) {
+			continue
+		}
+		if at < pm.last {
+			g.fail(p, "%s commits %d by itself after %d", m.name, at, pm.last)
 		}
 		pm.last = at
 	}
