@@ -10,10 +10,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
+	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
+	"github.com/runnelmq/runnel/stream/cluster"
 	"github.com/runnelmq/runnel/stream/job"
 	"github.com/runnelmq/runnel/stream/streamtest"
 )
@@ -133,7 +137,7 @@ func TestStartThatLosesItsIDToAnotherJobComesLater(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withRig(t, job.Config{}, func(r *rig) {
 				if r.cluster != nil {
-					r.Skip("an elected keeper refuses the message behind an open transaction")
+					r.Skip("an elected keeper refuses the message behind an open transaction; see the next test")
 				}
 				ctx := r.Context()
 				producer := kit.Must(r.client.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "rival"}))(r)
@@ -159,6 +163,47 @@ func TestStartThatLosesItsIDToAnotherJobComesLater(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An elected keeper can read the start's record before it has stored that the start is spent.
+func TestStartThatLosesItsIDOnKafkaComesLater(t *testing.T) {
+	for _, work := range []time.Duration{0, time.Second} {
+		t.Run(work.String(), func(t *testing.T) { loseIDOnKafka(t, work) })
+	}
+}
+
+// loseIDOnKafka enqueues a job that works for so long, just before the record of a start with the same id.
+func loseIDOnKafka(t *testing.T, work time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, config: job.Config{Name: "jobs"}}
+		r.config.Logger = slog.New(slog.NewTextHandler(r, nil))
+		server := streamtest.Kafka(t)
+		o := &cluster.Options{Dial: server.Dial, Logger: r.config.Logger}
+		elected.Tuning{FS: vfs.NewMemory(), KeepsQueues: true}.Apply(o)
+		r.client = kit.Must(cluster.Connect(r.Context(), []string{"runnel:9092"}, o))(r)
+		r.Cleanup(func() { kit.Check(r, r.client.Close()) })
+		r.open()
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "rival" {
+				time.Sleep(work)
+				r.record("rival")
+				return nil
+			}
+			return r.readOne(ctx, j)
+		})
+
+		rival := r.startOf("chat", "rival")
+		producer := kit.Must(server.Engine.NewProducer(r.Context(), stream.ProducerConfig{}))(r)
+		var once sync.Once
+		server.Watch(t, streamtest.Match{Kind: "Produce", Topic: rival.Topic, If: func(streamtest.Request) bool {
+			once.Do(func() { kit.Must(producer.ProduceSync(r.Context(), &rival))(r) })
+			return true
+		}})
+		r.postOrStart("chat", "1", "a")
+		kit.Advance(2 * time.Second)
+		r.settled("rival a:a")
+		r.wantLog(0, "without reading its messages")
+	})
 }
 
 func TestMessageStartsNoJobAfterACancelOrADeath(t *testing.T) {

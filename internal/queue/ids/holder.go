@@ -48,8 +48,11 @@ func (r *Registry) DeadHolder(id string) (Holder, error) {
 // HasSuccessor reports whether an unread record is known to take an id.
 func (r *Registry) HasSuccessor(id string) bool {
 	r.LoadSuccessors()
-	return r.lines.Has(id)
+	return r.HasLoadedSuccessor(id)
 }
+
+// HasLoadedSuccessor is HasSuccessor without opening a log, so it may be called in the middle of any change.
+func (r *Registry) HasLoadedSuccessor(id string) bool { return r.lines.Has(id) }
 
 // HasNextHolder reports whether another job has, or is about to get, the id of a job that has just ended. With orDead, a dead job counts
 // too. It opens no log, so it may be called in the middle of any change.

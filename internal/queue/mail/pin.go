@@ -23,6 +23,8 @@ type Pin struct {
 	topic   meta.TopicID // of the mailbox
 	record  ledger.Key   // without a partition before Link
 
+	isDuplicate bool // the queue has read the record before the start was spent, and another job had the id
+
 	done      chan struct{} // closed when the fields below are set
 	err       error
 	isRefused bool // no further try could succeed, so the message has been removed
@@ -140,6 +142,11 @@ func (pin *Pin) Resolve(isCommitted bool) error {
 	defer q.UnlockAndSave()
 	q.Begin()
 	delete(s.enqueuing, pin.id)
+	if isCommitted && pin.isDuplicate {
+		if err := s.unspend(pin.id, pin.Start.Message, pin.Start.Record); err != nil {
+			q.Drops.Error("message cannot start its job, since another job has taken the id", "queue", q.Name, "id", pin.id, "error", err)
+		}
+	}
 	if isCommitted {
 		s.due = append(s.due, pin.id) // its job may have ended already, and made another start due
 		s.wake()

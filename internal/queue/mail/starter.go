@@ -192,13 +192,27 @@ func (s *Starter) TakeBack(p *ledger.Partition, rec *records.Record, id string) 
 	if isStart, err := s.ids.IsStart(p, rec.Offset, id); !isStart {
 		return err
 	}
+	// An elected keeper can read the record before it stores that the start is spent, which would undo the change.
+	if pin := s.enqueuing[id]; pin != nil && pin.record == p.Key(rec.Offset) {
+		if isSpent, err := pin.IsCommitted(); !isSpent {
+			pin.isDuplicate = true
+			return err
+		}
+	}
+	return s.unspend(id, 0, jobtable.StartRecord{
+		Topic: p.TP.Topic, Partition: p.TP.Partition, Key: rec.Key, Value: rec.Value, Headers: rec.AppendHeaders(nil),
+	})
+}
+
+// unspend gives a record to the id's first start from a message on, if that start is spent.
+func (s *Starter) unspend(id string, message int64, record jobtable.StartRecord) error {
 	m, err := find(s.queue, id)
 	if m.topic == nil {
 		return err
 	}
 	// Earlier spent starts were removed before the record was enqueued. The message's own is gone if the other job has read it.
 	from := m.DeadUpTo + 1
-	start, err := m.topic.Jobs.StartFrom(&m.Mailbox, max(from, m.StartsFrom))
+	start, err := m.topic.Jobs.StartFrom(&m.Mailbox, max(from, m.StartsFrom, message))
 	if start == nil || !start.IsSpent {
 		return err
 	}
@@ -206,10 +220,7 @@ func (s *Starter) TakeBack(p *ledger.Partition, rec *records.Record, id string) 
 	if err != nil {
 		return err
 	}
-	start.IsSpent = false
-	start.Record = jobtable.StartRecord{
-		Topic: p.TP.Topic, Partition: p.TP.Partition, Key: rec.Key, Value: rec.Value, Headers: rec.AppendHeaders(nil),
-	}
+	start.IsSpent, start.Record = false, record
 	m.topic.Jobs.RemoveStart(start)
 	m.topic.Jobs.AddStart(start)
 	m.store(s.queue)
@@ -217,6 +228,12 @@ func (s *Starter) TakeBack(p *ledger.Partition, rec *records.Record, id string) 
 		s.MakeDue(m.topic, id, from)
 	}
 	return nil
+}
+
+// isComingBack reports whether a message of the id gets its start back as soon as the start's transaction has ended.
+func (s *Starter) isComingBack(id string) bool {
+	pin := s.enqueuing[id]
+	return pin != nil && pin.isDuplicate
 }
 
 // Begin begins to enqueue the due start of an id, and returns the pin for Await, or nil if no record is being enqueued. Call it after

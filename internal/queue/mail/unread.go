@@ -107,13 +107,13 @@ func closeIfLast(p *ledger.Partition, starter *Starter, old, job *jobtable.Job, 
 	if e.Kind == rules.Accepted || e.Kind == rules.Aborted {
 		from := m.DeadUpTo + 1 // what was sent to a job that has died starts no other
 		// A spent start must stay while its record may be unread, since Starter.TakeBack needs it if that is a duplicate.
-		mayComeBack := starter.ids.HasSuccessor(old.ID)
+		mayComeBack := starter.ids.HasLoadedSuccessor(old.ID) || starter.isComingBack(old.ID)
 		if start, err := m.skipSpentStarts(q, from, mayComeBack); start != nil || err != nil {
 			starter.MakeDue(m.topic, old.ID, from) // if a next round comes, the due start ends without a record
 			return
 		}
 	}
-	if isDue, err := starter.IsDue(old.ID); isDue || err != nil {
+	if isDue, err := starter.IsDue(old.ID); isDue || err != nil || starter.isComingBack(old.ID) {
 		return
 	}
 	goesOn, err := starter.ids.HasNextHolder(old.ID, old.State.IsDead())
