@@ -2,6 +2,7 @@ package job_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -97,6 +98,43 @@ func TestEqualRecordsHaveTokensOfTheirOwn(t *testing.T) {
 		r.enqueue("a")
 		r.enqueue("b")
 		r.wantDistinctEvents(20, 20)
+	})
+}
+
+// A job of an outbox's row continues, and its headers go to new records without the token. They still name its row.
+func TestCopiesOfAContinuedJobHaveNextJobsOfTheirOwn(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		producer := kit.Must(r.client.NewProducer(r.Context(), stream.ProducerConfig{}))(r)
+		defer func() { kit.Check(r, producer.Close(r.Context())) }()
+		row := kit.Must(flow.Record(r.q, "row"))(r)
+		row.Headers = append(row.Headers, stream.Header{Key: "runnel.outbox", Value: []byte("ABCDEFGHIJKLMNOPQRSTUVWXYZ")})
+		kit.Must(producer.ProduceSync(r.Context(), &row))(r)
+		r.run(func(ctx ctxType, j *textJob) error {
+			switch j.Args {
+			case "pay":
+				r.record(j.Token())
+				return nil
+			case "row":
+				return j.Continue(ctx, "wait")
+			case "wait":
+				time.Sleep(10 * time.Second)
+			case "continue":
+				return j.Continue(ctx, "finish")
+			}
+			return j.Finish(ctx, nil, kit.Must(flow.Record(r.q, "pay"))(r))
+		})
+		kit.Advance(5 * time.Second)
+
+		for listed, err := range r.q.Jobs().List(r.Context(), stream.JobFilter{All: true}) {
+			kit.Check(r, err)
+			headers := slices.DeleteFunc(listed.Headers, func(h stream.Header) bool { return h.Key == "runnel.outbox" })
+			for _, args := range []string{`"continue"`, `"continue"`, `"finish"`, `"finish"`} {
+				kit.Must(producer.ProduceSync(r.Context(), &stream.Record{Topic: row.Topic, Value: []byte(args), Headers: headers}))(r)
+			}
+			break
+		}
+		kit.Advance(10 * time.Second)
+		r.wantDistinctEvents(5, 5)
 	})
 }
 

@@ -20,13 +20,15 @@ func ContentDigest(checksum uint32) string { return Digest(fmt.Sprint("content "
 // FirstRound has the parts of a job's identity that a later round replaces. It is zero for a job that has not continued.
 type FirstRound struct{ row, content string }
 
-// FirstRoundOf reads the headers of a job.
+// FirstRoundOf reads the headers of a job. Those of a later round begin with its token, its number and HeaderFirstContent. A record that
+// has copied them without the token is another job.
 func FirstRoundOf(headers []kafka.Header) (first FirstRound) {
-	for _, h := range headers {
-		switch {
-		case h.Key == HeaderFirstContent:
-			first.content = string(h.Value)
-		case h.Key == HeaderFirstRow && IsRowToken(string(h.Value)):
+	if len(headers) < 3 || headers[0].Key != kafka.HeaderOutbox || headers[2].Key != HeaderFirstContent {
+		return first
+	}
+	first.content = string(headers[2].Value)
+	for _, h := range headers[3:] {
+		if h.Key == HeaderFirstRow && IsRowToken(string(h.Value)) {
 			first.row = string(h.Value)
 		}
 	}

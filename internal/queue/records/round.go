@@ -16,7 +16,7 @@ type Round struct {
 }
 
 // HeaderRound has the number of the round, in decimal. Contents adds it for a job that has continued, with identity.HeaderFirstRow and
-// identity.HeaderFirstContent. No record in a log has these headers.
+// identity.HeaderFirstContent. It drops any of these that the record has copied from another job.
 const HeaderRound = "runnel.round"
 
 // IdentifiesJob reports whether a header stands for one job or one of its rounds, so that no other record may inherit it.
@@ -40,13 +40,14 @@ func (r *Record) Contents() (value []byte, headers []kafka.Header) {
 	if r.Round == nil {
 		return r.Value, headers
 	}
+	headers = slices.DeleteFunc(headers, func(h kafka.Header) bool { return IdentifiesJob(h) && h.Key != kafka.HeaderOutbox })
 	for i := range headers {
 		if headers[i].Key == kafka.HeaderOutbox {
 			headers[i].Key = identity.HeaderFirstRow
 		}
 	}
 	// Workers of all releases derive the job's tokens from kafka.HeaderOutbox. The new headers go first, because identity.HeaderOrigin
-	// has to stay last.
+	// has to stay last. identity.FirstRoundOf relies on their order.
 	token := kafka.Header{Key: kafka.HeaderOutbox, Value: []byte(r.Round.Token)}
 	number := kafka.Header{Key: HeaderRound, Value: strconv.AppendInt(nil, r.Round.Number, 10)}
 	content := kafka.Header{Key: identity.HeaderFirstContent, Value: []byte(identity.ContentDigest(identity.Checksum(r.Key, r.Value)))}
