@@ -66,7 +66,7 @@ func (op *flowOperator) retrySteps(fits func(death flowEvent) bool) (accepted in
 	for _, listed := range op.listInFull(stream.JobDead) {
 		var death flowEvent
 		op.judge(func(o *flowOracle) { death = o.events[listed.plan].of(jobDies, nil).last() })
-		if death.at == 0 || !fits(death) {
+		if death.at == 0 || !fits(death) || isHeld(listed.Job) { // an undo that was revived after that death may be held since
 			continue
 		}
 		order := &flowOrder{verb: orderRetryStep, job: listed.plan}

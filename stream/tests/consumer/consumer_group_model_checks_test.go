@@ -147,7 +147,7 @@ func (v stepView) hasRebalancedTwice() bool {
 	return moved > 1 && v.info.Generation > v.sizes.generation+1
 }
 
-// cannotKnow reports whether a partition was created while the member was not polling, or after it had stopped subscribing to its topic.
+// cannotKnow reports whether a partition was created while the member was not polling, or while it did not subscribe to the topic.
 func (m *stepMember) cannotKnow(topic string, part *stepPart) bool {
 	hangs := m.at != inPoll && !m.moved
 	return hangs && part.number > m.seen || !slices.Contains(m.topics, topic) && part.number > m.subscribed
