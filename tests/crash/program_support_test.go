@@ -95,7 +95,8 @@ type flowRewind struct {
 func (op *flowOperator) rewind() {
 	listed, ok := op.pickListed(stream.JobScheduled, stream.JobRetrying, stream.JobDead, pickFrom(op.r, openStates...))
 	n := op.r.IntN(3)
-	if !ok || op.rewinding.Load() != nil {
+	// A rewind would run a held undo at once, whatever the order of the undos.
+	if !ok || op.rewinding.Load() != nil || isHeld(listed.Job) {
 		return
 	}
 	r := &flowRewind{job: listed.plan, listed: listed, isJudged: make(chan struct{})}
