@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/wheel"
 	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -38,8 +39,10 @@ type partitionConsumer struct {
 	assignedEnd    assignedEnd
 	earlyCommit    client.EarlyCommit
 	pausedAt       time.Time
-	failure        error // why polls skip the partition until Seek or Resume
-	seeks          int   // counts position changes that invalidate fetched records
+	failure        error        // why polls skip the partition
+	retryTimer     *wheel.Timer // sets isRetryDue; nil until a failure mayHeal
+	isRetryDue     bool         // the next poll reads the partition in spite of its failure
+	seeks          int          // counts position changes that invalidate fetched records
 
 	handle   *broker.LogHandle // the log that cur reads
 	cur      *log.Cursor
@@ -97,11 +100,48 @@ func (pc *partitionConsumer) advancePosition() {
 	pc.position, pc.epoch = pc.next, pc.nextEpoch
 }
 
-// suspended reports whether polls skip the partition until the application resumes it.
+// suspended reports whether the application or an error has paused the partition.
 func (pc *partitionConsumer) suspended() bool { return pc.paused || pc.failure != nil }
 
 // fetchable reports whether polls read the partition.
-func (pc *partitionConsumer) fetchable() bool { return !pc.suspended() && !pc.unsubscribed }
+func (pc *partitionConsumer) fetchable() bool {
+	return !pc.paused && !pc.unsubscribed && (pc.failure == nil || pc.isRetryDue)
+}
+
+// healCheckInterval is the time between two reads of a partition whose failure mayHeal. Not each poll tries, since a read of a
+// broken disk can be slow, and would hold up the other partitions.
+const healCheckInterval = time.Second
+
+// mayHeal reports whether a partition that err has paused resumes by itself. Two retriable errors do not heal: a deleted topic
+// never comes back, and after ErrLocked the application has to read skipped records again (see log.MarkerFilter).
+func mayHeal(err error) bool {
+	return kafka.IsRetriable(err) && !errors.Is(err, kafka.ErrUnknownTopic) && !errors.Is(err, kafka.ErrLocked)
+}
+
+// suspend pauses a partition because of err. It returns the error for the application, or nil if that knows of the outage
+// already. c.mu is held.
+func (c *consumer) suspend(pc *partitionConsumer, err error) error {
+	isKnown := pc.failure != nil && mayHeal(err)
+	pc.failure, pc.isRetryDue = err, false
+	if mayHeal(err) {
+		if pc.retryTimer == nil {
+			pc.retryTimer = wheel.NewTimer(func() { c.allowRetry(pc) })
+		}
+		c.e.b.Wheel().Schedule(pc.retryTimer, healCheckInterval)
+	}
+	if isKnown {
+		return nil
+	}
+	return &PartitionError{pc.tp, pc.position, err}
+}
+
+// allowRetry lets the next poll read a failed partition once more.
+func (c *consumer) allowRetry(pc *partitionConsumer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pc.isRetryDue = mayHeal(pc.failure) // a Resume may have led to another failure meanwhile
+	c.waiter.Wake()
+}
 
 // closeCursor closes the cursor and drops the current batch.
 func (pc *partitionConsumer) closeCursor() {
@@ -157,9 +197,11 @@ func (c *consumer) initPosition(pc *partitionConsumer) error {
 }
 
 // readOrReset calls readPartition and applies the reset policy if the position is out of range. An error that occurs after some
-// records were read is left for the next poll. Otherwise an error that is not transient suspends the partition.
+// records were read is left for the next poll. Otherwise an error that is not transient suspends the partition, and a read that
+// works resumes it.
 func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int, first bool) (n int, err error) {
 	if n, err = c.readPartition(pc, dst, room, first); err == nil {
+		pc.failure = nil
 		return n, nil
 	}
 	// retention may overtake the new position too
@@ -172,8 +214,12 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int
 	if errors.Is(err, kafka.ErrClosed) && pc.p.Topic().Deleted() {
 		err = pc.p.DeletedError()
 	}
-	if err == nil || n > 0 || errors.Is(err, kafka.ErrClosed) {
+	if err == nil || n > 0 {
+		pc.failure = nil
 		return n, err
+	}
+	if errors.Is(err, kafka.ErrClosed) {
+		return 0, err
 	}
 	pc.closeCursor()
 	if isTransient(err) {
@@ -182,8 +228,7 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int
 	if !first {
 		return 0, err // deliver other partitions' records first; the next poll gets the error again
 	}
-	pc.failure = err
-	return 0, &PartitionError{pc.tp, pc.position, err}
+	return 0, c.suspend(pc, err)
 }
 
 // readPartition decodes the available records into the free part of buf. The n records are valid even with an error. room is the

@@ -141,8 +141,12 @@ var (
 //	func (e *CorruptError) Unwrap() []error // ErrCorrupt and Reason
 type CorruptError = kafka.CorruptError
 
-// PartitionError is returned by Poll when one partition cannot be read. The position has not moved. The partition is
-// paused until Seek, Resume or, if it is damaged, Engine.SkipCorrupt. Other partitions are not affected.
+// PartitionError is returned by Poll when one partition cannot be read. The position has not moved, and the partition is paused.
+// Other partitions are not affected.
+//
+// After a retriable error, such as ErrPartitionFailed, the consumer tries the partition again each second, and resumes it when a read
+// works. It reports the outage only once. After other errors, and after ErrUnknownTopic and ErrLocked, the partition stays paused until
+// Seek, Resume or, if it is damaged, Engine.SkipCorrupt.
 type PartitionError struct {
 	TopicPartition
 	Offset int64 // the consumer's position

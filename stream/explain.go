@@ -310,6 +310,8 @@ func (x *explainer) explainConsumer(p *broker.Partition, subject string, v consu
 		}
 	}
 	switch {
+	case mayHeal(t.failure):
+		return fmt.Sprintf("%s waits at offset %d until the partition can be read again: %v", subject, at, t.failure)
 	case t.failure != nil:
 		return fmt.Sprintf("%s stopped at offset %d until Seek or Resume: %v", subject, at, t.failure)
 	case t.paused:

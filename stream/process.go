@@ -152,9 +152,6 @@ func (d *processDriver) Poll(ctx context.Context, max int) (int, error) {
 	if _, evicted := errors.AsType[*PollTimeoutError](err); evicted {
 		return 0, ctx.Err() // the next poll joins again
 	}
-	if failed, ok := errors.AsType[*PartitionError](err); ok && IsRetriable(failed.Err) {
-		d.consumer.Resume(failed.TopicPartition)
-	}
 	if err != nil || len(records) == 0 {
 		return 0, err
 	}

@@ -9,7 +9,7 @@ import (
 // syncPatience is how long the high watermark may stand before a record until the broker syncs it for its readers.
 const syncPatience = 100 * time.Millisecond
 
-// reopenPatience is how long readers wait behind the record of a failed sync. The error would pause a consumer until Resume, so a
+// reopenPatience is how long readers wait behind the record of a failed sync. Many programs end at a poll's error, so a
 // partition gets the time to come back without one.
 const reopenPatience = 5 * time.Second
 

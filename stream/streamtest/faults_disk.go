@@ -178,7 +178,7 @@ func changesStore(op vfs.Op) bool {
 
 // TakeOffline puts a partition into the state PartitionFailed, as a failed write does. Appends get ErrPartitionFailed.
 // Reads and commits work up to the durable end. Other partitions are not affected. After lift the partition has
-// recovered, with a higher leader epoch. A consumer that has got its PartitionError must Resume it.
+// recovered, with a higher leader epoch. A consumer that has got its PartitionError reads it again within a second.
 func TakeOffline(t testing.TB, eng *stream.Engine, topic string, partition int32) (lift func()) {
 	t.Helper()
 	var release func()

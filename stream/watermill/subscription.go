@@ -3,7 +3,6 @@ package watermill
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -16,8 +15,6 @@ import (
 const (
 	// retryDelay is the default NackDelay, and the pause after a failed poll.
 	retryDelay = 100 * time.Millisecond
-	// resumeDelay is how long a failed partition stays paused. The others are read meanwhile.
-	resumeDelay = time.Second
 	// defaultPollInterval is the default of stream.ConsumerConfig.MaxPollInterval.
 	defaultPollInterval = 5 * time.Minute
 )
@@ -42,7 +39,7 @@ func (s *subscription) consume(ctx context.Context) (fetched bool) {
 			s.logger.Error("subscription ended", "error", err)
 			return fetched
 		case err != nil:
-			s.handlePollError(err)
+			s.logger.Error("cannot read messages", "error", err)
 			pause(ctx, retryDelay)
 		case !s.deliver(ctx, r):
 			if !pause(ctx, s.c.NackDelay) {
@@ -66,13 +63,6 @@ func (s *subscription) awaitStart(ctx context.Context) {
 	_, _ = s.consumer.PollInto(ctx, nil) // takes the assignment; Close reports what cannot be committed
 	for _, tp := range s.consumer.Assignment() {
 		_, _ = s.consumer.Position(tp) // a position is set when it is first needed
-	}
-}
-
-func (s *subscription) handlePollError(err error) {
-	s.logger.Error("cannot read messages", "error", err)
-	if e, ok := errors.AsType[*stream.PartitionError](err); ok && stream.IsRetriable(err) {
-		time.AfterFunc(resumeDelay, func() { s.consumer.Resume(e.TopicPartition) }) // harmless after Close
 	}
 }
 
@@ -147,7 +137,7 @@ func (d *delivery) keepAlive(ctx context.Context) bool {
 	d.rewind()
 	_, err := d.consumer.PollInto(ctx, nil)
 	if err != nil && ctx.Err() == nil && !stream.IsFatal(err) { // the loop reports a fatal one
-		d.handlePollError(err)
+		d.logger.Error("cannot read messages", "error", err)
 	}
 	assigned := slices.Contains(d.consumer.Assignment(), d.tp)
 	if !assigned {

@@ -37,7 +37,7 @@ type reader struct {
 	seek      call                // the last one; zero: none
 	uncovered []*delivery         // not yet part of a transaction
 
-	paused map[stream.TopicPartition]error // by a PartitionError, with no delivery since
+	paused map[stream.TopicPartition]error // by a PartitionError that is not retriable, with no delivery since
 }
 
 func (r *reader) String() string {
@@ -283,7 +283,7 @@ func (c *consumer) endPoll(p *poll, rs []stream.Record) {
 
 // polled notes the error of a poll, and returns it.
 func (c *consumer) polled(err error) error {
-	if e, ok := errors.AsType[*stream.PartitionError](err); ok {
+	if e, ok := errors.AsType[*stream.PartitionError](err); ok && !stream.IsRetriable(err) {
 		c.session.noteAlive(func(tick) { put(&c.reader.paused, e.TopicPartition, err) })
 	}
 	return c.session.noteFailure(err)

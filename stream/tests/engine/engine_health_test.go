@@ -81,7 +81,6 @@ func TestFailedPartitionComesBack(t *testing.T) {
 		}
 		rec = kit.Must(named.ProduceSync(ctx, &stream.Record{Topic: "a", Value: []byte("new"), Sequence: 5}))(t)
 		kit.Eq(t, "duplicate", rec.Duplicate, false)
-		c.Resume(rig.TP("a", 0))
 		got := kit.Must(c.Poll(ctx, 100))(t)
 		if len(got) != 2 || string(got[0].Value) != "new" || got[0].Offset != end {
 			t.Fatalf("%v", got)
