@@ -28,16 +28,45 @@ func (stringCodec) Append(dst []byte, v string) ([]byte, error) { return append(
 
 func (stringCodec) Decode(src []byte) (string, error) { return string(src), nil }
 
-// JSONCodec encodes values with encoding/json, and refuses one that would not come back as it is: a value with text that is not UTF-8, or
-// with a field that JSON drops, such as an unexported one. Such a field passes if it is zero, or has the tag `json:"-"`. An interface gets
-// an integer beyond ±2⁵³ as an int64, or as a json.Number if it is too large for that.
+// JSONCodec encodes values with encoding/json, and refuses one that would not come back as it is. That is a value with text that is not
+// UTF-8, with a field that JSON drops, such as an unexported one, or with a part that does not decode to what it was, such as a type with
+// only a marshaler. A dropped field passes if it is zero, or has the tag `json:"-"`. A type with its own decoder may change its value, but
+// not lose it. A TypedProducer may write for other programs, so its values need not decode.
+//
+// An `any` comes back in the types of JSON, such as map[string]any and float64. But it gets an integer beyond ±2⁵³ as an int64, or as a
+// json.Number if it is too large for that.
+//
+// HTML is not escaped, and a json.RawMessage keeps its bytes, except for the white space around it. The keys of a TypedProducer choose
+// partitions, so they have the very bytes of json.Marshal. An error of Decode quotes no data, and wraps the decoder's own error.
 func JSONCodec[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
 
 func (jsonCodec[T]) Append(dst []byte, v T) ([]byte, error) {
-	b, err := exactjson.Marshal(v)
+	var value any = v
+	if reflect.TypeFor[T]().Kind() == reflect.Interface {
+		value = new(v) // it will be decoded into a T, and not into the type that it has now
+	}
+	b, err := exactjson.Marshal(value)
 	return append(dst, b...), err
+}
+
+// appendKey is Append for the key of a TypedProducer.
+func appendKey[T any](codec Codec[T], dst []byte, key T) ([]byte, error) {
+	if _, isJSON := codec.(jsonCodec[T]); isJSON {
+		b, err := exactjson.EncodeKey(key)
+		return append(dst, b...), err
+	}
+	return codec.Append(dst, key)
+}
+
+// appendOutput is Append for the value of a TypedProducer, which may be for another program.
+func appendOutput[T any](codec Codec[T], dst []byte, v T) ([]byte, error) {
+	if _, isJSON := codec.(jsonCodec[T]); isJSON {
+		b, err := exactjson.MarshalOneWay(v)
+		return append(dst, b...), err
+	}
+	return codec.Append(dst, v)
 }
 
 func (jsonCodec[T]) Decode(src []byte) (v T, err error) {

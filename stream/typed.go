@@ -57,7 +57,7 @@ func (p *TypedProducer[K, V]) encode(r *TypedRecord[K, V]) (Record, error) {
 		Topic: r.Topic, Partition: r.Partition, Headers: r.Headers, Timestamp: r.Timestamp,
 		Acks: r.Acks, Sequence: r.Sequence,
 	}
-	b, err := p.k.Append([]byte{}, r.Key)
+	b, err := appendKey(p.k, []byte{}, r.Key)
 	if err != nil {
 		return Record{}, fmt.Errorf("encode key: %w", err)
 	}
@@ -65,7 +65,7 @@ func (p *TypedProducer[K, V]) encode(r *TypedRecord[K, V]) (Record, error) {
 	if r.Tombstone {
 		return out, nil
 	}
-	if b, err = p.v.Append([]byte{}, r.Value); err != nil {
+	if b, err = appendOutput(p.v, []byte{}, r.Value); err != nil {
 		return Record{}, fmt.Errorf("encode value: %w", err)
 	}
 	out.Value = notNil(b)

@@ -1,9 +1,9 @@
 package processor
 
 import (
-	"bytes"
 	"context"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/fault"
@@ -64,7 +64,7 @@ func (m mergedState) Get(key string) (found []byte, _ error) {
 func hasSameValue(a, b []byte) bool {
 	one, _ := form.ParseEntry(a) // the view reports an entry that does not parse
 	other, _ := form.ParseEntry(b)
-	return bytes.Equal(one.Value, other.Value)
+	return exactjson.IsSame(one.Value, other.Value)
 }
 
 func (m mergedState) Scan(span cache.Span, limit int) (pairs []cache.Pair, _ cache.Span, _ error) {

@@ -17,6 +17,8 @@ import (
 // headerTyped says that Kind.Record has written a job's arguments. Its value is empty.
 const headerTyped = "runnel.typed"
 
+func isJSON[A any](codec stream.Codec[A]) bool { return codec == nil || codec == stream.JSONCodec[A]() }
+
 func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 	if codec != nil {
 		return codec.Append(nil, args)
@@ -26,7 +28,7 @@ func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 
 // decode reads the arguments into args. lost is not nil if they lack a stored field.
 func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
-	if k.Codec != nil && k.Codec != stream.JSONCodec[A]() {
+	if !isJSON(k.Codec) {
 		*args, err = k.Codec.Decode(value)
 		return nil, err
 	}

@@ -234,9 +234,9 @@ const minEncodeDelay = 10 * time.Millisecond
 // by now, and another attempt would repeat it.
 func (c *call) encodeNote(value any) ([]byte, error) {
 	for {
-		data, err := encodeCompactly(value)
+		data, err := encodeUnchecked(value)
 		if err == nil && c.verb == callnote.Step {
-			err = c.checkOutcome(c.note, value, data)
+			err = c.checkStep(value, data)
 		}
 		if !isPassing(err) {
 			return data, err

@@ -2,6 +2,7 @@ package job
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -55,6 +56,15 @@ func (j *Job[A]) beginRound(ctx context.Context, a *attempt, args A) error {
 		return j.Finish(ctx, nil, stream.Record{Topic: j.Topic, Key: j.Key, Value: value, Headers: headers})
 	}
 	// A round that begins again after a restore has the same token, unless it has other arguments.
-	round := jobtable.Round{Value: value, Token: identity.Digest(a.delivery.Token() + " continued with " + string(value))}
+	token := identity.Digest(a.delivery.Token() + " continued with " + textForToken(value, isJSON(j.codec)))
+	round := jobtable.Round{Value: value, Token: token}
 	return a.whenThereIsRoom(func() error { return current.Continue(ctx, round) })
+}
+
+// textForToken returns encoded arguments in the form from which every release derives a round's token: that of json.Marshal.
+func textForToken(value []byte, isJSON bool) string {
+	if isJSON {
+		value, _ = json.Marshal(json.RawMessage(value)) // it is valid
+	}
+	return string(value)
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/queue/identity"
 	"github.com/runnelmq/runnel/internal/queue/ledger"
 	"github.com/runnelmq/runnel/internal/test/backendtest"
 	"github.com/runnelmq/runnel/internal/test/kit"
@@ -504,5 +505,22 @@ func TestRehearsalPassesOverAJobThatContinuesMeanwhile(t *testing.T) {
 			kit.Advance(15 * time.Second)
 		}
 		kit.Eq(r, "findings", found, []string{""})
+	})
+}
+
+// A round that a restored backup begins again must get the token that any release has given it, from the bytes of json.Marshal.
+func TestTokenOfARoundGoesByEscapedArguments(t *testing.T) {
+	withRig(t, job.Config{}, func(r *rig) {
+		var first string
+		r.run(func(ctx ctxType, j *textJob) error {
+			if j.Args == "a&b" {
+				return job.Sleep(ctx, "pause", time.Hour)
+			}
+			first = j.Token()
+			return j.Continue(ctx, "a&b")
+		})
+		r.enqueue("a")
+		kit.Advance(time.Second)
+		kit.Contains(r, fmt.Sprintf("%s", r.get("a").Headers), identity.Digest(first+` continued with "a\u0026b"`))
 	})
 }

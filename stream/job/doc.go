@@ -51,9 +51,9 @@
 //	all:NAME     {"children": count}; the children are named NAME/00000, NAME/00001 and so on
 //	progress     the last value of Progress
 //
-// Arguments, signals and messages that JSON would damage are refused with stream.ErrInvalidRecord; see [stream.JSONCodec]. The value of a
-// step, a result and progress describe work that is done. So they fail only if they have no JSON form or no exported field, and any
-// other loss is logged once.
+// Arguments, signals and messages that JSON would damage are refused with stream.ErrInvalidRecord; see [stream.JSONCodec]. So is the
+// value of a step, if the loss is in a type of the program's own module. Otherwise that value, a result and progress describe work that is
+// done. So they fail only if they have no JSON form or no exported field, and any other loss is logged once.
 //
 // [the guide to queues]: https://github.com/runnelmq/runnel/blob/main/docs/guides/queue.md
 // [the guide to workflows]: https://github.com/runnelmq/runnel/blob/main/docs/guides/workflows.md

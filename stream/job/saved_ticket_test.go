@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
@@ -19,7 +20,7 @@ func FuzzSavedTickets(f *testing.F) {
 		id, kind = string([]rune(id)), string([]rune(kind)) // JSON has no form for other bytes than UTF-8
 		ticket := Ticket{
 			Topic: "jobs", Partition: 2, Offset: 7, ID: id, Kind: kind, UnixMilli: unixMilli, Checksum: checksum}
-		plain := kit.Must(json.Marshal(ticket))(t)
+		plain := kit.Must(exactjson.Encode(ticket))(t)
 		kit.Eq(t, "the form that is written", string(kit.Must(encode(&ticket))(t)), string(plain))
 
 		saved := fmt.Sprintf(savedTicketForm, kit.Must(json.Marshal(kind))(t), unixMilli, checksum, kit.Must(json.Marshal(id))(t))

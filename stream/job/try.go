@@ -85,6 +85,8 @@ func (e *StepError) Error() string {
 // The returned value is decoded from its saved JSON, which may have at most 1 MiB. T may gain fields, which are zero in old jobs. If it
 // lacks a field that is stored and not zero, the attempt fails with ErrWrongType. To remove or rename a field, give T an UnmarshalJSON
 // method. If a MarshalJSON method returns stream.RetryAfter, Try waits and encodes the value again, without calling fn again.
+//
+// If JSON would lose a part of one of the program's own types, such as an unexported field, the job is dead with stream.ErrInvalidRecord.
 func Try[T any](ctx context.Context, name string, r Retry, fn func(ctx context.Context) (T, error)) (value T, err error) {
 	c, err := begin(ctx, callnote.Step, name, r.RunInOldJobs)
 	if err != nil {
@@ -355,7 +357,7 @@ func (t *try) giveUp(ctx context.Context) error {
 
 func (t *try) saveTry(ctx context.Context, note callnote.Failures) error {
 	note.RunNow = t.past.memory.HurriedAt
-	data, err := encodeCompactly(note)
+	data, err := encodeUnchecked(note)
 	if err == nil {
 		err = t.saveNote(ctx, client.Note{Name: callnote.Name(callnote.Try, t.name), Value: data}, &t.failures)
 	}

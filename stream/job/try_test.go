@@ -288,7 +288,7 @@ func TestLargeStepsAndResultsWithHTML(t *testing.T) {
 		}
 		r.run(handler)
 		r.enqueue("<a>")
-		kit.Eq(r, "arguments", string(r.get("<a>").Value), `"\u003ca\u003e"`)
+		kit.Eq(r, "arguments", string(r.get("<a>").Value), `"<a>"`)
 		r.powerCut()
 		r.run(handler)
 		r.wantResult("<a>", page[:30_000])

@@ -3,7 +3,6 @@ package job
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,50 +16,63 @@ import (
 
 // encode returns the JSON of a signal or a message, and refuses a value that JSON would damage.
 func encode(value any) ([]byte, error) {
-	data, err := encodeForOthers(value)
+	data, err := encodeUnchecked(value)
 	if err != nil {
 		return nil, err
 	}
-	if err := exactjson.Loss(value, data); err != nil {
+	if err := lossOf(value, data); err != nil {
 		return nil, fmt.Errorf("%w: %w", stream.ErrInvalidRecord, err)
 	}
 	return data, nil
 }
 
-// encodeOutcome returns the JSON of a result or of progress; see checkOutcome.
+// lossOf returns why a value would not come back from data, its JSON, or nil.
+func lossOf(value any, data []byte) error {
+	if err := exactjson.Loss(value, data); err != nil {
+		return err
+	}
+	return exactjson.Change(value, data)
+}
+
+// encodeOutcome returns the JSON of a result or of progress. That describes work which is done, and which a refusal would not undo. Its
+// reader chooses the type. So it fails only if nothing is left of it, and any other loss is logged once.
 func (a *attempt) encodeOutcome(what string, value any) ([]byte, error) {
-	data, err := encodeForOthers(value)
+	data, err := encodeUnchecked(value)
 	if err != nil {
 		return nil, err
 	}
-	return data, a.checkOutcome(what, value, data)
-}
-
-// checkOutcome checks a value that describes work which is done. To refuse it would not undo that work, and it is often another
-// library's struct. So it fails only if nothing is left of it in data, and any other loss is logged once.
-func (a *attempt) checkOutcome(what string, value any, data []byte) error {
 	if err := exactjson.CheckExported(value, data); err != nil {
-		return errNoJSON(err)
+		return nil, errNoJSON(err)
 	}
-	if loss := exactjson.Loss(value, data); loss != nil && a.queue.isFirstWarning(a.kind, loss.Error()) {
-		a.queue.logger.Warn("job saves a value of which JSON loses a part", a.logAttrs("of", what, "error", loss)...)
-	}
-	return nil
-}
-
-// encodeForOthers returns JSON that other programs may read as bytes. It escapes HTML as json.Marshal does, unless the value would be
-// too large then.
-func encodeForOthers(value any) ([]byte, error) {
-	data, err := json.Marshal(value)
-	if err != nil || len(data) > stream.MaxJobValue {
-		return encodeCompactly(value)
-	}
+	a.warnOfLoss(what, exactjson.Loss(value, data))
 	return data, nil
 }
 
-// encodeCompactly returns JSON without HTML escapes, the form in which the note of a call is stored.
-func encodeCompactly(value any) ([]byte, error) {
-	data, err := exactjson.MarshalUnescaped(value)
+// checkStep checks the value of a step, with which the handler will go on. It is often another library's struct, which the program cannot
+// mend. So a loss fails the step only if it is in the program's own type, or if nothing is left. Any other loss is logged once.
+func (c *call) checkStep(value any, data []byte) error {
+	if err := exactjson.CheckExported(value, data); err != nil {
+		return errNoJSON(err)
+	}
+	loss := lossOf(value, data)
+	if loss == nil {
+		return nil
+	}
+	if own := exactjson.OwnLoss(value, data); own != nil {
+		return fmt.Errorf("%w: %w", stream.ErrInvalidRecord, own)
+	}
+	c.warnOfLoss(c.note, loss)
+	return nil
+}
+
+func (a *attempt) warnOfLoss(what string, loss error) {
+	if loss != nil && a.queue.isFirstWarning(a.kind, loss.Error()) {
+		a.queue.logger.Warn("job saves a value of which JSON loses a part", a.logAttrs("of", what, "error", loss)...)
+	}
+}
+
+func encodeUnchecked(value any) ([]byte, error) {
+	data, err := exactjson.Encode(value)
 	if err != nil {
 		return nil, errNoJSON(err)
 	}
@@ -134,7 +146,7 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 	if (isScalar[T]() && !bytes.Contains(data, []byte("null"))) || exactjson.DecodesItself(reflect.TypeFor[T]()) {
 		return nil
 	}
-	again, err := json.Marshal(value)
+	again, err := exactjson.Encode(value)
 	if err != nil || bytes.Equal(data, again) {
 		return err
 	}
@@ -146,7 +158,7 @@ func checkShape[T any](data []byte, value *T, by writer) error {
 	if stored == nil && decoded != nil {
 		return errors.New("it is null")
 	}
-	return compareShapes("", stored, decoded, by)
+	return compareShapes(reflect.TypeFor[T](), nil, stored, decoded, by)
 }
 
 // isScalar reports whether json.Unmarshal refuses all that does not fit T, except null.
@@ -156,20 +168,21 @@ func isScalar[T any]() bool {
 }
 
 // compareShapes finds nulls that have become values, and arrays of another length. It leaves scalars alone, since a type may
-// normalize them.
-func compareShapes(path string, stored, decoded any, by writer) error {
+// normalize them. path leads from a value of the type t to the place.
+func compareShapes(t reflect.Type, path []string, stored, decoded any, by writer) error {
 	switch stored := stored.(type) {
 	case nil:
 		if decoded != nil && by == sameCode {
-			return fmt.Errorf("%.200q is null", path)
+			return fmt.Errorf("%.200q is null", exactjson.Path(t, path))
 		}
 	case []any:
 		decoded, isArray := decoded.([]any)
 		if isArray && len(stored) != len(decoded) {
-			return fmt.Errorf("the array %.200q has %d elements, and that of the type has %d", path, len(stored), len(decoded))
+			return fmt.Errorf("the array %.200q has %d elements, and that of the type has %d",
+				exactjson.Path(t, path), len(stored), len(decoded))
 		}
 		for i := range decoded {
-			if err := compareShapes(path+"[]", stored[i], decoded[i], by); err != nil {
+			if err := compareShapes(t, append(path, "0"), stored[i], decoded[i], by); err != nil {
 				return err
 			}
 		}
@@ -180,7 +193,7 @@ func compareShapes(path string, stored, decoded any, by writer) error {
 			if !isStored {
 				continue
 			}
-			if err := compareShapes(path+"."+name, field, decoded[name], by); err != nil {
+			if err := compareShapes(t, append(path, name), field, decoded[name], by); err != nil {
 				return err
 			}
 		}

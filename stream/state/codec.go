@@ -62,16 +62,22 @@ func (s store[V]) fits(r *tables.Reading, isWrite bool) bool {
 	return isScalar || s.kind == 0 || !isJSON(s.codec) || r.Fits(s.kind, s.collection, s.fields(), isWrite)
 }
 
-// marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone.
-func marshal[V any](codec stream.Codec[V], dst []byte, value V) (encoded []byte, err error) {
+// marshal encodes a value, as JSON if there is no codec. The result is not nil, which would be a tombstone. The value of an output may be
+// for another program, so it need not decode.
+func marshal[V any](codec stream.Codec[V], dst []byte, value V, isOutput bool) (encoded []byte, err error) {
 	if isJSON(codec) {
 		if encoded, ok := fastjson.Marshal(&value); ok {
 			return encoded, nil
 		}
 	}
-	if codec == nil {
+	switch {
+	case codec == nil && isOutput:
+		encoded, err = exactjson.MarshalOneWay(&value)
+	case codec == nil:
 		encoded, err = exactjson.Marshal(&value) // a pointer has the MarshalJSON of either receiver
-	} else {
+	case isJSON(codec) && isOutput:
+		encoded, err = exactjson.MarshalOneWay(value)
+	default:
 		encoded, err = codec.Append(dst, value)
 	}
 	return client.NonNil(encoded), usercode.SafeError(err)
@@ -82,7 +88,7 @@ func (s store[V]) encode(c *owner.Call, value V) ([]byte, bool) {
 	if !s.fits(&c.Reading, true) {
 		return nil, false
 	}
-	encoded, err := marshal(s.codec, c.Scratch(), value)
+	encoded, err := marshal(s.codec, c.Scratch(), value, s.kind == 0)
 	if errors.Is(err, exactjson.ErrNotUTF8) { // such text comes from the input, so another attempt would meet it again
 		err = stream.Reject(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
@@ -169,7 +170,7 @@ func compareJSON(t *testing.T, typeSeed uint16, valueSeed uint64, text []byte) {
 	last := []byte("{}")
 	for range 3 {
 		pointer := m.makeValue(of).Interface()
-		want, err := json.Marshal(pointer)
+		want, err := exactjson.Encode(pointer)
 		got, ok := fastjson.Marshal(pointer)
 		if ok && (err != nil || !bytes.Equal(got, want)) {
 			t.Fatalf("%v:\n got %s\nwant %s, %v", of, got, want, err)
@@ -299,6 +300,6 @@ func TestFailuresBehindABacklog(t *testing.T) {
 		})
 		r.settle()
 		p.wantSums("k:298")
-		kit.Contains(r, errorHeader(r.read("p.dead")[0], "message"), json.Unmarshal(records[200].Value, new([]int64)).Error())
+		kit.Contains(r, errorHeader(r.read("p.dead")[0], "message"), "cannot unmarshal string into [] of type int64")
 	})
 }

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"fmt"
 	"math/big"
 	"testing"
 	"time"
@@ -129,5 +130,36 @@ func TestLargeIntegerInAnInterfaceStaysExact(t *testing.T) {
 			kit.Eq[any](r, "id", got["id"], id)
 			kit.Eq[any](r, "n", got["n"], 1.0)
 		})
+	})
+}
+
+// oneWay has no decoder, and JSON reads its object as zero.
+type oneWay struct{ cents int }
+
+func (o oneWay) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, `{"cents":%d}`, o.cents), nil }
+
+// A table would sum such values wrongly. An output may be for another program.
+func TestOnlyAnOutputMayBeOneWay(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(summing)
+		for _, codec := range []stream.Codec[oneWay]{nil, stream.JSONCodec[oneWay]()} {
+			err := p.update(func(tx *state.Tx) { state.Table[oneWay]{Name: "t", Codec: codec}.Put(tx, "", oneWay{500}) })
+			kit.Says(r, err, stream.ErrInvalidRecord, "in cents of")
+			_, err = state.Input[oneWay]{Topic: events.Topic, Codec: codec}.Send(r.Context(), p.Processor, "", oneWay{500})
+			kit.Says(r, err, stream.ErrInvalidRecord, "in cents of")
+			p.mustUpdate(func(tx *state.Tx) { state.Output[oneWay]{Topic: out.Topic, Codec: codec}.Produce(tx, "", oneWay{500}) })
+		}
+		r.wantOut(`{"cents":500}`, `{"cents":500}`)
+	})
+}
+
+// Neither of the two encoders escapes HTML.
+func TestHTMLIsNotEscaped(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.start(summing).mustUpdate(func(tx *state.Tx) {
+			state.Output[[]string]{Topic: out.Topic}.Produce(tx, "", []string{"<&>"})
+			state.Output[[]any]{Topic: out.Topic}.Produce(tx, "", []any{"<&>"})
+		})
+		r.wantOut(`["<&>"]`, `["<&>"]`)
 	})
 }

@@ -123,7 +123,7 @@ func (d *decoded[V]) Handle(ctx context.Context, c *owner.Call) error {
 //
 // Errors: stream.ErrInvalidRecord if the value does not encode; ErrDrained; those of stream.Producer.ProduceSync.
 func (in Input[V]) Send(ctx context.Context, p *Processor, key string, value V) (stream.Receipt, error) {
-	encoded, err := marshal(in.Codec, nil, value)
+	encoded, err := marshal(in.Codec, nil, value, false)
 	if err != nil {
 		return stream.Receipt{}, fmt.Errorf("%w: a value of input %q does not encode: %w", stream.ErrInvalidRecord, in.Topic, err)
 	}

@@ -149,6 +149,7 @@ var sameLayer = map[string][]string{
 	"internal/base/object":     {"internal/kafka"},
 	"internal/base/usercode":   {"internal/kafka"},
 	"internal/base/diskwatch":  {"internal/base/chans", "internal/kafka"},
+	"internal/base/exactjson":  {"internal/base/usercode", "internal/kafka"},
 	"internal/base/gather":     {"internal/base/chans"},
 	"internal/base/tick":       {"internal/base/chans"},
 	"internal/base/wheel":      {"internal/base/chans"},

@@ -2,11 +2,9 @@ package exactjson
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
 	"errors"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,12 +13,7 @@ import (
 // DecodesItself reports whether JSON leaves the decoding of a type to a method of its pointer.
 func DecodesItself(t reflect.Type) bool {
 	u := use{t, true}
-	return u.implements(reflect.TypeFor[json.Unmarshaler]()) || u.implements(jsonUnmarshalerFrom)
-}
-
-// hasDecoder is DecodesItself, and also true for a type that JSON reads from text.
-func hasDecoder(t reflect.Type) bool {
-	return DecodesItself(t) || use{t, true}.implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+	return u.implements(jsonUnmarshaler) || u.implements(jsonUnmarshalerFrom)
 }
 
 var interfaceFillers sync.Map
@@ -28,34 +21,37 @@ var interfaceFillers sync.Map
 // fillsInterface reports whether JSON can put a value into an interface when it decodes a type. Unlike contentOf, it looks behind
 // marshalers, which have no part in decoding.
 func fillsInterface(t reflect.Type) bool {
-	return cached(&interfaceFillers, t, func(t reflect.Type) bool { return reachesInterface(t, map[reflect.Type]bool{}) })
+	return cached(&interfaceFillers, t, func(t reflect.Type) (fills bool) {
+		visitTypes(t, func(t reflect.Type) (goesOn bool) {
+			goesOn = !hasDecoder(t)
+			fills = fills || (goesOn && t.Kind() == reflect.Interface)
+			return goesOn
+		})
+		return fills
+	})
 }
 
-func reachesInterface(t reflect.Type, isSeen map[reflect.Type]bool) bool {
-	if isSeen[t] || hasDecoder(t) {
-		return false
-	}
-	isSeen[t] = true
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		return reachesInterface(t.Elem(), isSeen)
-	case reflect.Struct:
-		return slices.ContainsFunc(fieldsOf(t), func(f field) bool { return reachesInterface(f.of, isSeen) })
-	}
-	return t.Kind() == reflect.Interface
-}
-
-// Unmarshal is json.Unmarshal into a zero value, except that an interface gets an integer beyond ±2⁵³ as an int64, or as a json.Number if
-// it is too large for that. A float64 would round it.
+// Unmarshal is json.Unmarshal into a zero value, except that an interface gets an integer beyond ±2⁵³ as an int64, and a number that is too
+// large for that or for a float64 as a json.Number. Its error quotes no data, unless a decoder asks for a retry. It wraps the original.
 func Unmarshal(data []byte, pointer any) error {
 	if !mayRound(data, pointer) || !json.Valid(data) {
-		return json.Unmarshal(data, pointer)
+		err := json.Unmarshal(data, pointer)
+		if !mayHaveOverflowed(err, pointer) {
+			return hideDecodedData(err, data, pointer)
+		}
+		reflect.ValueOf(pointer).Elem().SetZero()
 	}
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
 	err := decoder.Decode(pointer)
 	convertNumbers(reflect.ValueOf(pointer))
-	return err
+	return hideDecodedData(err, data, pointer)
+}
+
+// mayHaveOverflowed reports whether json.Unmarshal may have failed for a number in an interface, such as 1e999.
+func mayHaveOverflowed(err error, pointer any) bool {
+	mismatch, ok := err.(*json.UnmarshalTypeError)
+	return ok && mismatch.Type == reflect.TypeFor[float64]() && fillsInterface(reflect.TypeOf(pointer))
 }
 
 // mayRound reports whether json.Unmarshal could put an integer into an interface that a float64 does not hold.

@@ -1,12 +1,13 @@
 package exactjson
 
 import (
+	"bytes"
 	"encoding/json"
 	"math"
 	"reflect"
 	"testing"
 
-	_ "github.com/runnelmq/runnel/internal/test/kit" // for its flags
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 type (
@@ -90,6 +91,26 @@ func FuzzUnmarshal(f *testing.F) {
 			t.Errorf("got %v, want %v", err, usualErr)
 		case usualErr == nil && !reflect.DeepEqual(got, want):
 			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+// The options of a single call give the results of a Decoder.
+func FuzzUnmarshalKnown(f *testing.F) {
+	for _, seed := range []string{
+		`{"ID":1}`, `{"id":1}`, `{"ID":1,"ID":2}`, `{"Other":1}`, `{"Parts":{"a":{"Other":0}}}`, `{"ID":1} 1`, "{\"ID\":\"\xff\"}",
+		`{"Pair":[null,null]}`, `{"Parts":1}`, `{"ID":`, `null`, ``,
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var got, want envelope
+		decoder := json.NewDecoder(bytes.NewReader(data))
+		decoder.DisallowUnknownFields()
+		isKnown := decoder.Decode(&want) == nil && json.Valid(data)
+		kit.Eq(t, "success", unmarshalKnown(data, &got), isKnown)
+		if isKnown {
+			kit.Eq(t, "value", got, want)
 		}
 	})
 }

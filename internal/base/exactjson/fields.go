@@ -4,12 +4,21 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 )
+
+// encoding/json has this option only on a Decoder, and a new one for each value costs as much as the work itself.
+var knownFieldsOnly = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true))
+
+// unmarshalKnown is json.Unmarshal that refuses unknown fields. It reports whether it has succeeded.
+func unmarshalKnown(data []byte, pointer any) bool {
+	return jsonv2.Unmarshal(data, pointer, knownFieldsOnly) == nil
+}
 
 // UnmarshalAll is Unmarshal that also returns the result of CheckFields. If the type has all fields, it decodes only once.
 func UnmarshalAll(data []byte, pointer any) (lost, err error) {
@@ -90,5 +99,5 @@ func DecodeStrictly(data []byte, pointer any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()
 	decoder.UseNumber()
-	return decoder.Decode(pointer)
+	return hideDecodedData(decoder.Decode(pointer), data, pointer)
 }

@@ -103,7 +103,7 @@ func TestMarshalNamesTheDroppedField(t *testing.T) {
 		{partialTree{Next: &partialTree{Leaf: [1]partial{{sum: 1}}}}, "in Next: in Leaf: "},
 		{struct{ *partial }{&partial{sum: 1}}, "field partial.sum "},
 		{struct{ amount }{1}, "field amount "},
-		{chain{chain: &chain{}}, "field chain "},
+		{chain{chain: &chain{N: 1}}, "field chain.N "},
 		{stamped{Count: 1}, "field Count of exactjson.stamped, since the marshaler of the embedded time.Time"},
 		{&stamped{Count: 1}, "field Count "},
 		{[]struct{ *stamped }{{&stamped{Count: 1}}}, "field Count "},
@@ -137,10 +137,10 @@ func TestMarshalNamesTheDroppedField(t *testing.T) {
 		{struct{ sizeCache int }{1}, "field sizeCache "},
 		{&rule{Pattern: "a", hits: 1}, "field hits "},
 	} {
-		if _, err := Marshal(c.value); !errors.Is(err, ErrDroppedField) || !strings.Contains(err.Error(), c.want) {
+		if _, err := Marshal(c.value); !errors.Is(err, ErrNotKept) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%T: got %v, want %q", c.value, err, c.want)
 		}
-		if _, err := Marshal(reflect.Zero(reflect.TypeOf(c.value)).Interface()); err != nil {
+		if _, err := MarshalOneWay(reflect.Zero(reflect.TypeOf(c.value)).Interface()); err != nil {
 			t.Errorf("the zero %T: %v", c.value, err)
 		}
 	}
@@ -176,7 +176,7 @@ func TestMarshalRaisesNoFalseAlarm(t *testing.T) {
 			group `json:"group"`
 		}{user{1}, group{2}},
 	} {
-		if _, err := Marshal(value); err != nil {
+		if _, err := MarshalOneWay(value); err != nil {
 			t.Errorf("%T: %v", value, err)
 		}
 	}

@@ -11,15 +11,15 @@ import (
 	"unicode/utf8"
 )
 
-// The errors of Loss match one of these.
+// The errors of Loss and Change match one of these.
 var (
-	ErrDroppedField = errors.New("JSON would not keep all of the value")
-	ErrNotUTF8      = errors.New("JSON changes text that is not UTF-8; keep such bytes in a []byte")
+	ErrNotKept = errors.New("JSON would not keep all of the value")
+	ErrNotUTF8 = errors.New("JSON changes text that is not UTF-8; keep such bytes in a []byte")
 )
 
-// Marshal is json.Marshal that also returns the errors of Loss.
-func Marshal(value any) ([]byte, error) {
-	data, err := json.Marshal(value)
+// MarshalOneWay is Encode that also returns the errors of Loss. It is for a value that another program may read.
+func MarshalOneWay(value any) ([]byte, error) {
+	data, err := Encode(value)
 	if err == nil {
 		err = Loss(value, data)
 	}
@@ -29,7 +29,7 @@ func Marshal(value any) ([]byte, error) {
 	return data, nil
 }
 
-// Loss returns what json.Marshal has lost of a value when it made data, or nil. A dropped field is no loss if it is empty, or has the tag
+// Loss returns what Encode has lost of a value when it made data, or nil. A dropped field is no loss if it is empty, or has the tag
 // `json:"-"`. Loss looks at the value only if its type has a dropped field or an interface, or if data has a replacement character.
 func Loss(value any, data []byte) error {
 	walk := valueWalk{checksText: bytes.Contains(data, []byte(`\ufffd`)) || bytes.Contains(data, []byte("\ufffd"))}
@@ -37,7 +37,10 @@ func Loss(value any, data []byte) error {
 }
 
 // valueWalk visits only what json.Marshal has visited, so it meets no cycle.
-type valueWalk struct{ checksText bool }
+type valueWalk struct {
+	checksText bool
+	onlyOwn    bool // see OwnLoss
+}
 
 // checkDynamic checks the content of an interface. What json.Unmarshal puts there needs no reflection.
 func (w valueWalk) checkDynamic(value any) error {
@@ -58,8 +61,8 @@ func (w valueWalk) checkDynamic(value any) error {
 			}
 		}
 	case error:
-		if err := w.check(reflect.ValueOf(value)); errors.Is(err, ErrDroppedField) {
-			return fmt.Errorf("%w: it drops fields of the error %T; keep the error's text in a string", ErrDroppedField, value)
+		if err := w.check(reflect.ValueOf(value)); errors.Is(err, ErrNotKept) {
+			return fmt.Errorf("%w: it drops fields of the error %T; keep the error's text in a string", ErrNotKept, value)
 		} else if err != nil {
 			return err
 		}
@@ -71,7 +74,7 @@ func (w valueWalk) checkDynamic(value any) error {
 
 func (w valueWalk) check(v reflect.Value) error {
 	switch {
-	case !v.IsValid() || (!w.checksText && contentOf(v.Type()) == content{}):
+	case !v.IsValid() || (!w.checksText && !contentOf(v.Type()).mayDropField()):
 		return nil
 	case v.Kind() == reflect.Interface || v.Type() == reflect.TypeFor[map[string]any]():
 		return w.checkDynamic(v.Interface())
@@ -80,10 +83,10 @@ func (w valueWalk) check(v reflect.Value) error {
 	}
 
 	l := layoutOf(use{v.Type(), v.CanAddr()})
-	switch err := checkDropped(v, l.dropped); {
+	switch err := w.checkDropped(v, l.dropped); {
 	case err != nil:
 		return err
-	case l.marshaler == textMarshaler:
+	case l.marshaler == textAppender || l.marshaler == textMarshaler:
 		return w.checkMarshaledText(v)
 	case l.marshaler != nil:
 		return nil
@@ -110,10 +113,10 @@ func (w valueWalk) check(v reflect.Value) error {
 	return nil
 }
 
-func checkDropped(v reflect.Value, dropped []field) error {
+func (w valueWalk) checkDropped(v reflect.Value, dropped []field) error {
 	for _, f := range dropped {
-		if f.isSetIn(v) && !f.isRestoredIn(v) {
-			return fmt.Errorf("%w: %w", ErrDroppedField, f.loss)
+		if f.isSetIn(v) && (!w.onlyOwn || isOwn(f.owner)) && !f.isRestoredIn(v) {
+			return fmt.Errorf("%w: %w", ErrNotKept, f.loss)
 		}
 	}
 	return nil
@@ -167,11 +170,13 @@ func (w valueWalk) checkMarshaledText(v reflect.Value) error {
 	if !w.checksText {
 		return nil
 	}
-	marshaler, ok := receiverOf(v).(encoding.TextMarshaler)
-	if !ok {
-		return nil
+	var text []byte // its method has just succeeded for Encode
+	switch marshaler := receiverOf(v).(type) {
+	case encoding.TextAppender:
+		text, _ = marshaler.AppendText(nil)
+	case encoding.TextMarshaler:
+		text, _ = marshaler.MarshalText()
 	}
-	text, _ := marshaler.MarshalText() // it has just succeeded for json.Marshal
 	return w.checkText(string(text))
 }
 
@@ -183,9 +188,11 @@ func (w valueWalk) checkText(text string) error {
 	return nil
 }
 
+type zeroer interface{ IsZero() bool }
+
 // isOmitted reports whether the option omitzero leaves a value out.
 func isOmitted(v reflect.Value) bool {
-	if decider, ok := receiverOf(v).(interface{ IsZero() bool }); ok {
+	if decider, ok := receiverOf(v).(zeroer); ok {
 		return decider.IsZero()
 	}
 	return v.IsZero()

@@ -50,6 +50,10 @@ func (w nameWalk) add(e enclosed) {
 		w.add(enclosed{e.name, e.of.Elem()})
 	case reflect.Struct:
 		for _, f := range fieldsOf(e.of) {
+			if f.isFallback {
+				w.add(enclosed{e.name, f.of})
+				continue
+			}
 			w.found[strings.TrimPrefix(e.name+"."+f.name, ".")] = true
 			w.add(enclosed{f.name, f.of})
 		}
@@ -85,16 +89,3 @@ func (n Names) CheckRename(stored Names) error {
 
 // verdict lets a cache hold an error that is nil.
 type verdict struct{ err error }
-
-// quote returns the first few names for a message.
-func quote(names []string) string {
-	const most = 5
-	quoted := make([]string, min(len(names), most))
-	for i := range quoted {
-		quoted[i] = fmt.Sprintf("%.100q", names[i])
-	}
-	if len(names) > most {
-		quoted = append(quoted, fmt.Sprint(len(names)-most, " more"))
-	}
-	return strings.Join(quoted, ", ")
-}

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/runnelmq/runnel/internal/test/kit"
 )
 
 // The names are stored, so their form must stay.
@@ -47,4 +49,20 @@ func TestCheckRename(t *testing.T) {
 			t.Errorf("%q after %q: got %s, want %s", c.now, c.stored, got, c.want)
 		}
 	}
+}
+
+// The tag embed moves no name, so to drop it is a rename, and to write it in place of Go's embedding is none.
+func TestNamesBelowTheTagEmbed(t *testing.T) {
+	type tagged struct {
+		User user               `json:",embed"`
+		Rest map[string]partial `json:",embed"`
+	}
+	kit.Eq(t, "names", NamesOf(reflect.TypeFor[tagged]()), "Count,ID")
+	kit.Eq(t, "nested", CheckRenamed([]byte(`{"ID":1}`), reflect.TypeFor[struct{ User user }]()) != nil, true)
+	kit.Check(t, CheckRenamed([]byte(`{"Other":{"Count":1}}`), reflect.TypeFor[tagged]()))
+	type flat struct {
+		User user `json:",embed"`
+	}
+	kit.Check(t, CheckRenamed([]byte(`{"ID":1,"Dropped":1}`), reflect.TypeFor[flat]()))
+	kit.Eq(t, "flattened", CheckRenamed([]byte(`{"User":{"ID":1}}`), reflect.TypeFor[flat]()) != nil, true)
 }

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 )
 
 // CheckRenamed returns an error that names both fields if an object of data has a field that is not zero and that its type lacks, and
@@ -53,12 +52,9 @@ func checkObject(object map[string]any, t reflect.Type) error {
 	isStored := make([]bool, len(fields))
 	var unknown, absent []string
 	for _, name := range slices.Sorted(maps.Keys(object)) {
-		i := slices.IndexFunc(fields, func(f field) bool { return f.name == name })
-		if i < 0 { // JSON prefers the exact name, and otherwise reads a name in any case
-			i = slices.IndexFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) })
-		}
+		i := indexOfName(fields, name)
 		if i < 0 {
-			if !dropZeros(object[name]) {
+			if !plainLayoutOf(t).hasFallback && !dropZeros(object[name]) {
 				unknown = append(unknown, name)
 			}
 			continue

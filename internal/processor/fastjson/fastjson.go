@@ -11,12 +11,13 @@ import (
 	goccy "github.com/goccy/go-json"
 )
 
-// Marshal returns the JSON of what a pointer points to. It reports false if it declines, as it does if any text has changed.
+// Marshal returns the JSON of what a pointer points to, without escapes for HTML. It reports false if it declines, as it does if any text
+// has changed.
 func Marshal(pointer any) (encoded []byte, ok bool) {
 	if !IsPlain(reflect.TypeOf(pointer).Elem()) {
 		return nil, false
 	}
-	encoded, err := goccy.Marshal(pointer)
+	encoded, err := goccy.MarshalWithOption(pointer, goccy.DisableHTMLEscape())
 	isAltered := bytes.Contains(encoded, []byte(`\ufffd`)) || bytes.Contains(encoded, []byte("\ufffd"))
 	return encoded, err == nil && !isAltered
 }

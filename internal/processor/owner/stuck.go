@@ -147,6 +147,6 @@ func (f *failures) postpone(s subject, cause error, pause time.Duration) {
 
 // isFaultOfState reports whether a handler has failed for a reason that is not in its subject.
 func isFaultOfState(err error) bool {
-	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, fault.ErrRenamedField, exactjson.ErrDroppedField, cache.ErrEnded, stream.ErrDiskFull)
+	isElsewhere := fault.IsAny(err, fault.ErrUndecodable, fault.ErrRenamedField, exactjson.ErrNotKept, cache.ErrEnded, stream.ErrDiskFull)
 	return (isElsewhere || fault.IsPostponed(err)) && !sabotage.On(sabotage.InputBlamed)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -39,10 +40,12 @@ func mentions(text []byte, id string) bool {
 	if strings.Trim(id, digits) == "" {
 		return containsNumber(text, id)
 	}
-	quoted, _ := json.Marshal(id) // a string always has a JSON form
-	escapedAsHTML := quoted[1 : len(quoted)-1]
-	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(id)
-	return bytes.Contains(text, []byte(id)) || bytes.Contains(text, escapedAsHTML) || bytes.Contains(text, []byte(escaped))
+	spellings := [][]byte{[]byte(id), []byte(strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(id))}
+	for _, encode := range []func(any) ([]byte, error){exactjson.Encode, json.Marshal} { // without and with escapes for HTML
+		quoted, _ := encode(id) // a string always has a JSON form
+		spellings = append(spellings, quoted[1:len(quoted)-1])
+	}
+	return slices.ContainsFunc(spellings, func(spelling []byte) bool { return bytes.Contains(text, spelling) })
 }
 
 const digits = "0123456789"

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -277,7 +278,7 @@ func checkSignal(p *ledger.Partition, job *jobtable.Job, signal *client.Note) (i
 		return false, err
 	case await.Outcome == callnote.TimedOut || (isOverdue && !hasFirst):
 		return false, fmt.Errorf("%w: job %.100q has given up waiting for %.100q", kafka.ErrSignalRefused, job.ID, signal.Name)
-	case hasFirst && !bytes.Equal(first, signal.Value):
+	case hasFirst && !exactjson.IsSame(first, signal.Value):
 		return false, fmt.Errorf("%w: job %.100q has another value for %.100q", kafka.ErrSignalRefused, job.ID, signal.Name)
 	}
 	return hasFirst, nil

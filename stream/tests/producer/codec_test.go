@@ -1,7 +1,9 @@
 package producer_test
 
 import (
+	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,4 +90,29 @@ func TestCodecsRefuseWhatTheyCannotDecode(t *testing.T) {
 	refuse("binary", err)
 	_, err = stream.JSONCodec[func()]().Append(nil, nil)
 	refuse("JSON of a func", err)
+}
+
+// shade has no decoder.
+type shade int
+
+func (shade) MarshalText() ([]byte, error) { return []byte("<red>"), nil }
+
+// A value has no escapes for HTML, and may be one that only another program reads. A key chooses its partition, so it keeps the escapes.
+func TestTypedProducerWritesJSON(t *testing.T) {
+	eng := streamtest.New(t)
+	rig.Create(t, eng, "a", 1)
+	p := stream.NewTypedProducer(rig.NewProducer(t, eng, stream.ProducerConfig{}), stream.JSONCodec[string](), stream.JSONCodec[shade]())
+	kit.Must(p.ProduceSync(t.Context(), &stream.TypedRecord[string, shade]{Topic: "a", Key: "a&b"}))(t)
+	c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Topics: []string{"a"}, Reset: stream.ResetEarliest})
+	stored := kit.Must(c.Poll(t.Context(), 0))(t)[0]
+	kit.Eq(t, "key", string(stored.Key), `"a\u0026b"`)
+	kit.Eq(t, "value", string(stored.Value), `"<red>"`)
+
+	_, err := stream.JSONCodec[shade]().Append(nil, 0)
+	kit.Contains(t, fmt.Sprint(err), "does not decode again")
+}
+
+func TestHTMLKeepsItsSize(t *testing.T) {
+	page := strings.Repeat("<&>", 300_000)
+	roundTrip(t, stream.JSONCodec[string](), `"`+page+`"`, page)
 }

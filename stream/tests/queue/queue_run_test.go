@@ -167,7 +167,7 @@ func TestQueueTypedHandler(t *testing.T) {
 		kit.Eq(t, "sum", sum, 3)
 		r.counts(0, 0, 0, 1)
 		for d := range r.jobsOf("q").List(r.ctx, deadJobs) {
-			kit.Contains(t, d.LastError, "value", "JSON")
+			kit.Contains(t, d.LastError, "value", "json: invalid syntax")
 		}
 	})
 }
