@@ -189,6 +189,8 @@ func (a admin) ChangeJobs(ctx context.Context, name string, change backend.Chang
 	switch order, cancels := change.Order(); {
 	case cancels:
 		n, err = q.Operator.CancelBy(ctx, filter, order)
+	case change == backend.Erase:
+		return a.e.eraseJobs(ctx, q, &f, filter)
 	case change == backend.RunNow:
 		n, err = q.Operator.RunNow(ctx, filter)
 	case change == backend.Reschedule:

@@ -16,8 +16,8 @@ import (
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
-// ErrNotErased means that Erase has written its tombstones, but the topic still has values of the keys.
-var ErrNotErased = errors.New("values of the keys are still there")
+// ErrNotErased means that Erase or Jobs.Erase has done what it could, but that some of the data remains. Its text says where.
+var ErrNotErased = errors.New("some of the data is still there")
 
 // EraseInfo counts what Erase has found and written.
 type EraseInfo struct {

@@ -288,6 +288,7 @@ var commandCalls = []call{
 	// In a closed directory, each run reads the records that the queue has not seen.
 	commandLine("queues_jobs", wholeTopic, "queues jobs $DIR --group q --max-jobs 10"),
 	commandLine("queues_cancel", constant, "queues cancel $DIR --group new$N --state dead").after((*world).addFreshQueue),
+	commandLine("queues_erase", wholeTopic, "queues erase $DIR --group new$N --key none").after((*world).addFreshQueue),
 	commandLine("queues_run-now", constant, "queues run-now $DIR --group new$N --all").after((*world).addFreshQueue),
 	commandLine("queues_history", constant, "queues history $DIR --group new$N --max-jobs 10").after((*world).addFreshJob),
 	commandLine("queues_show", constant, "queues show $DIR --group new$N --id new$N").after((*world).addFreshJob),

@@ -152,6 +152,17 @@ runnel queues cancel ./data --group mail --state dead --error "no such user"
 runnel queues cancel ./data --group mail --all --dry-run`)
 }
 
+func queuesErase(a *app) *cobra.Command {
+	return jobChange{name: "erase", outcome: "erased", op: ops.EraseJobs, plan: ops.PlanEraseJobs}.command(a,
+		`Remove finished and dead jobs from the disk, with their steps and messages
+
+It does not ask, and cannot be undone. It rewrites the queue's topics and the metadata store.
+It spares open jobs, jobs with undos that have not run, and the children of unfinished jobs,
+which --dry-run counts too. If anything remains, it fails and names each place.
+It does not reach backups and the remote copy.`,
+		`runnel queues erase ./data --group mail --key customer-7`)
+}
+
 func queuesRunNow(a *app) *cobra.Command {
 	return jobChange{name: "run-now", outcome: "made due", op: ops.RunJobsNow, plan: ops.PlanRunJobsNow}.command(a,
 		`End the wait of scheduled, retrying and dead jobs

@@ -18,7 +18,7 @@ func queuesCommand(a *app) *cobra.Command {
 	return a.acceptServers(family("queues", "List, explain, pause and reset queues; find, show and change their jobs",
 		queuesList(a), queuesDescribe(a), groupsExplain(a, workQueues), queuesJobs(a), queuesHistory(a), queuesFind(a),
 		queuesTimeline(a), queuesShow(a), queuesCancel(a), queuesCancelJob(a), queuesRunNow(a), queuesReschedule(a), queuesRetryStep(a),
-		queuesRewind(a),
+		queuesRewind(a), queuesErase(a),
 		queuesEndSleep(a), queuesSignal(a), queuesSend(a), queuesRemoveSignal(a), queuesRemoveMessage(a),
 		queuesPause(a), queuesResume(a), groupsReset(a, workQueues),
 		groupsRemoveTopic(a, workQueues), groupsDelete(a, workQueues)))

@@ -40,6 +40,26 @@ func TestTopicsCompactNamesTheReaders(t *testing.T) {
 	}
 }
 
+// Erasing jobs fails for as long as another queue keeps a record, and still says what it has done.
+func TestQueuesErase(t *testing.T) {
+	for _, mode := range []mode{closed, socket} {
+		f := newFixture(t, mode, func(t *testing.T, e *stream.Engine) {
+			kit.Check(t, e.Admin().CreateTopic(t.Context(), "mails", stream.TopicConfig{DeleteFinished: true}))
+			for _, name := range []string{"mailer", "audit"} {
+				kit.Must(e.NewQueue(t.Context(), stream.QueueConfig{Group: name, Topics: []string{"mails"}, KeepFinished: time.Hour}))(t)
+			}
+		})
+		f.run("produce $DIR mails --parse-key", "ann\thello\nbob\tbye\n")
+		f.expect("queues erase $DIR mailer --key ann", 2, "1 open job")
+		f.run("queues cancel $DIR mailer --all", "")
+		f.expect("queues erase $DIR mailer --key ann --dry-run", 0, "1 job would be erased")
+		f.expect("queues erase $DIR mailer --key ann", 2, "1 job erased", "1 record in topic mails, kept for queue audit")
+		f.run("queues cancel $DIR audit --all", "")
+		f.expect("queues erase $DIR audit --key ann", 0, "1 job erased")
+		kit.Eq(t, "records", f.expect("consume $DIR mails", 0), "bye\n")
+	}
+}
+
 // A partition's size covers its sealed segments too.
 func TestTopicsSize(t *testing.T) {
 	f := newFixture(t, closed, nil)

@@ -68,7 +68,7 @@ type Backend[QueueInfo, Job, JobFilter, JobState, ChildJob any] interface {
 	CountDeadJobs(ctx context.Context, queue string, limit int) ([]DeadCount, error)
 	// BusiestKeys returns a few keys that have several open jobs, the one with the most first.
 	BusiestKeys(ctx context.Context, queue string) ([]BusyKey[Job], error)
-	// ChangeJobs implements Cancel, CancelTree, RunNow and Reschedule. Only Reschedule uses at.
+	// ChangeJobs implements Cancel, CancelTree, RunNow, Reschedule and Erase. Only Reschedule uses at.
 	ChangeJobs(ctx context.Context, queue string, change Change, f JobFilter, at time.Time) (int, error)
 	SignalJob(ctx context.Context, queue, id, name string, value []byte) error
 
@@ -110,6 +110,8 @@ const (
 	// These two drop the undos.
 	CancelWithoutUndo     Change = 5
 	CancelTreeWithoutUndo Change = 6
+
+	Erase Change = 7
 )
 
 // Order returns how a change cancels jobs, if it does.

@@ -145,13 +145,14 @@ func (c *cleaner) collectLog(
 	ctx context.Context, f *LogHandle, all Readers, pace func(n int) error, effort gcEffort,
 ) (log.GCResult, error) {
 	p := f.p
+	all.IsExact = effort == gcThorough
 	readers, err := all.Of(p)
 	if err != nil {
 		return log.GCResult{}, err
 	}
 
 	cfg := p.t.config.Load()
-	s := &collector{c: c, f: f, needed: f.NeededBy(readers)}
+	s := &collector{c: c, f: f, needed: f.NeededBy(readers), isExact: all.IsExact}
 	done, err := f.l.CollectGarbage(ctx, log.GC{
 		Needed:          s.needed,
 		Quiet:           p.gc.isQuiet(f.l.EndOffset(), s.needed.From()) || effort >= gcPrompt,
@@ -201,6 +202,7 @@ type collector struct {
 	c        *cleaner
 	f        *LogHandle
 	needed   log.Needed // as planned
+	isExact  bool       // see Readers
 	arrivals int64      // as of the last confirm
 }
 
@@ -216,6 +218,7 @@ func (s *collector) confirm(from, to int64) error {
 	if err != nil {
 		return err
 	}
+	all.IsExact = s.isExact
 	readers, err := all.Of(p)
 	if err != nil {
 		return err

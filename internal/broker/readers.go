@@ -33,8 +33,20 @@ func (r Reader) String() string {
 	return "group " + kafka.Printable(r.Name)
 }
 
+// Needs reports whether the reader needs the record at an offset.
+func (r Reader) Needs(offset int64) bool {
+	contain := func(ranges []meta.Range) bool {
+		i, _ := slices.BinarySearchFunc(ranges, offset+1, func(r meta.Range, end int64) int { return cmp.Compare(r.To, end) })
+		return i < len(ranges) && ranges[i].From <= offset
+	}
+	return offset >= r.From || contain(r.Open) || contain(r.Dead) || contain(r.Finished)
+}
+
 // Readers lists a topic's queues, and the groups that subscribe to it or have committed an offset in it.
 type Readers struct {
+	// IsExact makes Of take longer, and leave out all that a queue does not need; see query.Reader.ExactlyUnfinished.
+	IsExact bool
+
 	queues    []*queue.Queue
 	committed map[string]map[*Partition]int64 // by group
 }
@@ -110,7 +122,11 @@ func (r Readers) Of(p *Partition) ([]Reader, error) {
 		all = append(all, Reader{Name: name, From: offset, Uncommitted: !committed})
 	}
 	for _, q := range r.queues {
-		u, err := q.Reader.Unfinished(p.tp)
+		unfinished := q.Reader.Unfinished
+		if r.IsExact {
+			unfinished = q.Reader.ExactlyUnfinished
+		}
+		u, err := unfinished(p.tp)
 		if err != nil {
 			return nil, fmt.Errorf("queue %s: %w", kafka.Printable(q.Name()), err)
 		}

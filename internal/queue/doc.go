@@ -23,7 +23,7 @@
 // the packages below this directory. A part imports only parts that stand lower in this list; tests/lint has the
 // imports of each.
 //
-//	operator    Cancel, RunNow, Reschedule, Signal, Send, repairs and pauses, and the timeline for a caller
+//	operator    Cancel, RunNow, Reschedule, Signal, Send, Erase, repairs and pauses, and the timeline for a caller
 //	wait        Wait, and its tickets; package stall notices that all workers wait
 //	intake      what producers ask: whether a record was a duplicate, replacements, and their throttle
 //	overload    how many more jobs fit under MaxOpenJobs and MaxWait; bounds.go joins it to the producers' gate

@@ -1,4 +1,4 @@
-// Package operator has the calls that change jobs from outside: Cancel, RunNow, Reschedule, Signal, Send, Repair and
+// Package operator has the calls that change jobs from outside: Cancel, RunNow, Reschedule, Signal, Send, Repair, Erase and
 // SetPaused. Each selects its jobs through package query, and returns once the changes are durable. Timeline shows what those need.
 //
 // It has no state that outlasts the process. The methods of Operator take the queue's lock.

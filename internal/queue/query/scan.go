@@ -33,6 +33,8 @@ type Query struct {
 	NoRecords bool
 	// NoHistory takes the finished jobs from the remembered ids, also in a queue that has a history.
 	NoHistory bool
+	// WithExpired takes the finished jobs from the history, also those that are still stored after KeepFinished.
+	WithExpired bool
 	// IsRevival says that the caller calls keys.AddMissingKey for each job before the lock is released. Jobs that may lack their keys then
 	// come one by one, and the reads of their records count against the budget.
 	IsRevival bool
@@ -75,7 +77,7 @@ func (r *Reader) Chunks(ctx context.Context, query *Query, locked func([]Job)) i
 			yield(nil, err)
 			return
 		}
-		query.hasHistory = r.queue.ReadSettings().KeepFinished > 0 && !query.NoHistory
+		query.hasHistory = query.WithExpired || (r.queue.ReadSettings().KeepFinished > 0 && !query.NoHistory)
 		wantsMore := true
 		unfinished := func(jobs []Job, err error) bool {
 			wantsMore = yield(jobs, err)

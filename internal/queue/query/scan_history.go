@@ -128,7 +128,7 @@ func (s *historyScan) step() (selected []Job, err error) {
 		if c == nil && slices.ContainsFunc(s.cursors, func(c historyCursor) bool { return c.isPending }) {
 			return selected, ledger.ErrHistoryPending
 		}
-		if c == nil || !q.IsInHistory(c.read[0].Time) {
+		if c == nil || !(s.query.WithExpired || q.IsInHistory(c.read[0].Time)) {
 			s.isOver = true
 			break
 		}

@@ -14,7 +14,7 @@ import (
 // Unfinished says which records of a partition a queue still needs.
 type Unfinished struct {
 	Open, Dead []meta.Range // of the offsets below Next, sorted
-	Finished   []meta.Range // those in the history, and some between them
+	Finished   []meta.Range // those in the history, and unless the result is exact, some between them
 	Next       int64        // the queue needs all records from here on
 	Spans      int64        // that were read; the call's duration grows with their number
 
@@ -31,7 +31,16 @@ func (u *Unfinished) FirstOpen() int64 {
 
 // Unfinished returns the records of a partition that the queue has not finished. It may include some that are finished
 // during the call, and leaves out finished ones whose acknowledgements are not durable yet. It classifies nothing.
-func (r *Reader) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
+func (r *Reader) Unfinished(tp kafka.TopicPartition) (Unfinished, error) {
+	return r.unfinished(tp, false)
+}
+
+// ExactlyUnfinished is like Unfinished, but reads the whole history. So it leaves out the recent duplicates and erased jobs.
+func (r *Reader) ExactlyUnfinished(tp kafka.TopicPartition) (Unfinished, error) {
+	return r.unfinished(tp, true)
+}
+
+func (r *Reader) unfinished(tp kafka.TopicPartition, isExact bool) (u Unfinished, err error) {
 	q := r.queue
 	ctx := context.Background()
 	if err := q.Lock(); err != nil {
@@ -81,7 +90,7 @@ func (r *Reader) Unfinished(tp kafka.TopicPartition) (u Unfinished, err error) {
 		if err := q.Lock(); err != nil {
 			return u, err
 		}
-		from, err = addHistory(p, &u, from)
+		from, err = addHistory(p, &u, from, isExact)
 		q.Unlock()
 		if err != nil {
 			return u, err
@@ -149,9 +158,10 @@ func addUnfinished(p *ledger.Partition, u *Unfinished, from int64) (next int64, 
 	return next, err
 }
 
-// addHistory adds the next offsets of finished jobs that are still kept. It returns the offset at which to continue, or ledger.Never. All
-// records that the queue has read within KeepFinished are needed, so it looks up only the jobs that were read earlier and finished late.
-func addHistory(p *ledger.Partition, u *Unfinished, from int64) (next int64, err error) {
+// addHistory adds the next offsets of finished jobs that are still kept. It returns the offset at which to continue, or ledger.Never.
+// Nearly all records that the queue has read within KeepFinished are needed. So unless isExact is set, it looks up only the jobs that were
+// read earlier and finished late.
+func addHistory(p *ledger.Partition, u *Unfinished, from int64, isExact bool) (next int64, err error) {
 	q := p.Queue
 	keep := q.Settings.KeepFinished
 	if keep == 0 {
@@ -164,6 +174,9 @@ func addHistory(p *ledger.Partition, u *Unfinished, from int64) (next int64, err
 	recent, ok, err := p.Table.UnreadAfter(q.TrustedNow() - keep.Milliseconds() + 1)
 	if !ok {
 		return ledger.Never, err
+	}
+	if isExact {
+		recent = max(recent, u.Next)
 	}
 	runs, err := p.Table.HistoryRuns(from, spanChunks*q.Limits.Chunk)
 	for _, run := range runs {

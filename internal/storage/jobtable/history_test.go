@@ -65,6 +65,22 @@ func (m *sideModel) endJobs() {
 	}
 }
 
+// erase removes about a quarter of the history, and names a job that has not ended.
+func (m *sideModel) erase() {
+	offsets := []int64{m.free[0]}
+	m.history = slices.DeleteFunc(m.history, func(e Ended) bool {
+		if m.r.IntN(4) > 0 {
+			return false
+		}
+		offsets = append(offsets, e.Offset)
+		return true
+	})
+	slices.Sort(offsets)
+	for i := range offsets {
+		kit.Check(m, m.table.EraseFromHistory(offsets[i:]))
+	}
+}
+
 // noteKindOf gives one of the model's three jobs the kind of note that ReloadNotes takes.
 func noteKindOf(offset int64) NoteKind {
 	if offset == 2 {
@@ -79,6 +95,8 @@ func (m *sideModel) act() {
 		kit.Must(m.table.ReloadNotes(offset))(m)
 	}
 	switch n := m.r.IntN(20); {
+	case n < 1:
+		m.erase()
 	case n < 7:
 		m.endJobs()
 	case n < 9:

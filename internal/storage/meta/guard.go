@@ -12,6 +12,7 @@ import (
 type guardFS struct {
 	guard.FS
 	conditions conditions
+	spareLogs  spareLogs
 }
 
 // newGuard returns a guard whose write-ahead logs use the journal.

@@ -21,6 +21,8 @@ var (
 	ListHistory        = defineOnJobs("queues.history", ReadAll, listHistory)
 	CancelJobs         = defineOnJobs("queues.cancel", Write, cancellation.execute)
 	PlanCancelJobs     = defineOnJobs("queues.plan_cancel", ReadAll, cancellation.plan)
+	EraseJobs          = defineOnJobs("queues.erase", Write, erasure.execute)
+	PlanEraseJobs      = defineOnJobs("queues.plan_erase", ReadAll, erasure.plan)
 	RunJobsNow         = defineOnJobs("queues.run_now", Write, runNowChange.execute)
 	PlanRunJobsNow     = defineOnJobs("queues.plan_run_now", ReadAll, runNowChange.plan)
 	RescheduleJobs     = defineOnJobs("queues.reschedule", Write, rescheduling.execute)
@@ -179,7 +181,7 @@ func listHistory(ctx context.Context, b backendClient, req JobRequest, out Out[J
 	return listJobs(ctx, b, req, out)
 }
 
-// JobsChanged is the result of CancelJobs, RunJobsNow, RescheduleJobs and their plans.
+// JobsChanged is the result of CancelJobs, EraseJobs, RunJobsNow, RescheduleJobs and their plans.
 type JobsChanged struct {
 	Group    Text `json:"group"`
 	Jobs     int  `json:"jobs"` // that have changed, or would
@@ -223,6 +225,13 @@ var (
 		},
 		note:    "queue %s loses %s",
 		cancels: true,
+	}
+	erasure = jobChange{
+		states: []stream.JobState{stream.JobDead, stream.JobFinished},
+		apply: func(ctx context.Context, jobs *stream.Jobs, req JobRequest) (int, error) {
+			return jobs.Erase(ctx, req.filter())
+		},
+		note: "queue %s has %s to erase",
 	}
 	runNowChange = jobChange{
 		states: []stream.JobState{stream.JobScheduled, stream.JobRetrying, stream.JobDead},

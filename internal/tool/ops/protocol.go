@@ -12,8 +12,8 @@ import (
 
 // A connection carries one operation, as lines of JSON:
 //
-//	server  {"version":1,"speaks":2}                        with "error":… if it is busy
-//	client  {"version":2,"op":"topics.list","body":{…}}
+//	server  {"version":1,"speaks":3}                        with "error":… if it is busy
+//	client  {"version":3,"op":"topics.list","body":{…}}
 //	server  {"result":…}, {"progress":…} or {"note":"…"}    any number
 //	server  {"done":true} or {"done":true,"error":…}
 //
@@ -24,7 +24,7 @@ import (
 //
 // Both ends must speak the same version. It rises with any change of these lines, of an operation's JSON or of its raw bytes.
 // testdata/operations.golden pins all but the raw bytes.
-const protocolVersion = 2
+const protocolVersion = 3
 
 // greeting returns the server's first line. Its "version" is always 1, because a command of version 1 then sends its request, and prints
 // the refusal that says what to do. A program of version 1 sends no "speaks".
@@ -86,6 +86,7 @@ var errorKinds = map[string]error{
 	"disk_full":       stream.ErrDiskFull,
 	"invalid_config":  stream.ErrInvalidConfig,
 	"invalid_group":   stream.ErrInvalidGroup,
+	"not_erased":      stream.ErrNotErased,
 	"other_protocol":  stream.ErrInconsistentProtocol,
 	"out_of_range":    stream.ErrOffsetOutOfRange,
 	"outcome_unknown": stream.ErrOutcomeUnknown,

@@ -80,7 +80,7 @@ func sendRaw(t *testing.T, target *Target, text string) net.Conn {
 }
 
 func misbehaveRequest(how string) string {
-	return fmt.Sprintf(`{"version":2,"op":"test.misbehave","body":%q}`+"\n", how)
+	return fmt.Sprintf(`{"version":3,"op":"test.misbehave","body":%q}`+"\n", how)
 }
 
 // A bad request or a panic gets an error, and the server goes on.
@@ -89,10 +89,10 @@ func TestServerSurvivesBadRequests(t *testing.T) {
 		target := servePipes(t, e)
 		cases := map[string]string{
 			"GET / HTTP/1.1":          "cannot read the request",
-			`{"version":2,"op":"no"}`: "has no operation",
+			`{"version":3,"op":"no"}`: "has no operation",
 			misbehaveRequest("panic"): "panicked",
 
-			`{"version":2,"op":"topics.delete","body":{"topic":"t","dry_run":true}}`: "unknown field",
+			`{"version":3,"op":"topics.delete","body":{"topic":"t","dry_run":true}}`: "unknown field",
 
 			strings.Repeat(",", maxRequestCommas+1): "too large",
 		}

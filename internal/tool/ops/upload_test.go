@@ -14,7 +14,7 @@ import (
 // An operation gets all bytes of an upload, or an error. Rows that end with their connection must not look like a whole file.
 func TestUploadIsWholeOrFails(t *testing.T) {
 	for rest, want := range map[string]error{"cd": nil, "c": errUploadCut} {
-		req := kit.Must(readRequest(bytes.NewBufferString(`{"version":2,"op":"state.import","bytes":4}` + "\nab")))(t)
+		req := kit.Must(readRequest(bytes.NewBufferString(`{"version":3,"op":"state.import","bytes":4}` + "\nab")))(t)
 		command, program := net.Pipe()
 		go func() {
 			_, _ = io.WriteString(command, rest)

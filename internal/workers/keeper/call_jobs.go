@@ -142,7 +142,7 @@ func (h *changeCall) arguments(c *codec) {
 func (h *changeCall) results(c *codec) { number(c, &h.changed) }
 
 func (h *changeCall) serve(ctx context.Context, in *incoming) (err error) {
-	if h.change < backend.Cancel || h.change > backend.CancelTreeWithoutUndo {
+	if h.change < backend.Cancel || h.change > backend.Erase {
 		return errMalformed
 	}
 	h.changed, err = in.backend.ChangeJobs(ctx, in.queueName, h.change, h.filter, h.at)

@@ -129,7 +129,7 @@ var errorKinds = []error{
 	kafka.ErrInconsistentProtocol, kafka.ErrGroupNotEmpty, kafka.ErrGroupFull, kafka.ErrLeaseLost, kafka.ErrJobCancelled,
 	kafka.ErrDiskFull, kafka.ErrPartitionFailed, kafka.ErrMetaFailed, kafka.ErrStorage, kafka.ErrCorrupt,
 	kafka.ErrTxnAborted, kafka.ErrBufferFull, kafka.ErrOffsetOutOfRange, ErrAway,
-	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns, kafka.ErrSignalRefused, kafka.ErrFull,
+	kafka.ErrGroupSubscribed, ErrAccessDenied, kafka.ErrConcurrentTxns, kafka.ErrSignalRefused, kafka.ErrFull, stream.ErrNotErased,
 }
 
 // keeperError is an error that the keeper has returned.

@@ -1,12 +1,9 @@
 package engine_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"path"
 	"strings"
 	"sync"
 	"testing"
@@ -22,27 +19,6 @@ import (
 
 // secret is the value that the tests of Compact erase.
 const secret = "born on the first of May"
-
-// filesWith returns the files below dir that contain the text.
-func filesWith(t testing.TB, fsys vfs.FS, dir, text string) (names []string) {
-	for _, info := range kit.Must(fsys.List(dir))(t) {
-		name := path.Join(dir, info.Name)
-		if info.Dir {
-			names = append(names, filesWith(t, fsys, name, text)...)
-			continue
-		}
-		if bytes.Contains(bytesOf(t, fsys, name), []byte(text)) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-func bytesOf(t testing.TB, fsys vfs.FS, name string) []byte {
-	f := kit.Must(fsys.OpenRead(name))(t)
-	defer f.Close()
-	return kit.Must(io.ReadAll(io.NewSectionReader(f, 0, f.Size())))(t)
-}
 
 // putKeyed produces a record to the topic a. An empty value is a tombstone.
 func putKeyed(t testing.TB, eng *stream.Engine, key, value string) {
@@ -79,7 +55,7 @@ func TestCompactErasesAValue(t *testing.T) {
 			tx.Produce(ctx, &stream.Record{Topic: "people", Key: []byte("ann"), Value: value}, nil)
 			kit.Check(r, tx.Commit(ctx))
 		}
-		kit.Eq(r, "files before", len(filesWith(r, r.sim, "/data", secret)), 2)
+		kit.Eq(r, "files before", len(rig.FilesWith(r, r.sim, "/data", secret)), 2)
 
 		const each = 30
 		var producers sync.WaitGroup
@@ -95,8 +71,8 @@ func TestCompactErasesAValue(t *testing.T) {
 		afterCompact := r.sim.Cut(vfs.Cut{})
 		producers.Wait()
 		kit.Eq(r, "bytes were freed", info.Freed > 0, true)
-		kit.Eq(r, "files", filesWith(r, r.sim, "/data", secret), nil)
-		kit.Eq(r, "files after a power cut", filesWith(r, afterCompact, "/data", secret), nil)
+		kit.Eq(r, "files", rig.FilesWith(r, r.sim, "/data", secret), nil)
+		kit.Eq(r, "files after a power cut", rig.FilesWith(r, afterCompact, "/data", secret), nil)
 
 		before := r.journalBytes.Load()
 		r.transact(p, 2, "later")
@@ -112,7 +88,7 @@ func TestCompactRemovesExpiredTombstones(t *testing.T) {
 	withSecret(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 		for _, files := range []int{1, 1, 0} {
 			kit.Must(eng.Compact(t.Context(), "a"))(t)
-			kit.Eq(t, "files with the key", len(filesWith(t, sim, "/data", "ann@example.com")), files)
+			kit.Eq(t, "files with the key", len(rig.FilesWith(t, sim, "/data", "ann@example.com")), files)
 			time.Sleep(13 * time.Hour)
 		}
 		kit.Eq(t, "records", rig.Values(rig.ReadAll(t, eng, rig.TP("a", 0))), []string{"stays"})
@@ -149,7 +125,7 @@ func TestCompactErasesAFinishedJob(t *testing.T) {
 		putKeyed(t, eng, "bob", large)
 		kit.Eq(t, "cancelled", kit.Must(eng.Jobs("q").Cancel(ctx, stream.JobFilter{Key: []byte("ann")}))(t), 1)
 		kit.Must(eng.Compact(ctx, "a"))(t)
-		kit.Eq(t, "files", filesWith(t, sim, "/data", secret), nil)
+		kit.Eq(t, "files", rig.FilesWith(t, sim, "/data", secret), nil)
 		kit.Eq(t, "open jobs", len(rig.ReadAll(t, eng, rig.TP("a", 0))), 2)
 	})
 }
@@ -189,7 +165,7 @@ func TestCompactWaitsForOpenTransactions(t *testing.T) {
 				t.Fatalf("%s: %v after %v", end, err, time.Since(began))
 			}
 			if err == nil {
-				kit.Eq(t, "files", filesWith(t, sim, "/data", secret), nil)
+				kit.Eq(t, "files", rig.FilesWith(t, sim, "/data", secret), nil)
 			}
 		})
 	}
@@ -220,7 +196,7 @@ func TestCompactSaysWhatItLeaves(t *testing.T) {
 		kit.Eq(t, fmt.Sprint("a full disk: ", err), errors.Is(err, stream.ErrDiskFull), true)
 		sim.Inject(nil)
 		kit.Must(eng.Compact(t.Context(), "a"))(t)
-		kit.Eq(t, "files after another call", filesWith(t, sim, "/data", secret), nil)
+		kit.Eq(t, "files after another call", rig.FilesWith(t, sim, "/data", secret), nil)
 	})
 	withSecret(t, nil, func(t *testing.T, sim *vfs.Sim, eng *stream.Engine) {
 		rig.Create(t, eng, "plain", 1)
@@ -243,7 +219,7 @@ func TestCompactRemovesAVoidJournal(t *testing.T) {
 		kit.Must(void.WriteAt([]byte(secret), 0))(t)
 		kit.Check(t, void.Close())
 		kit.Must(eng.Compact(t.Context(), "a"))(t)
-		kit.Eq(t, "files", filesWith(t, sim, "/data", secret), nil)
+		kit.Eq(t, "files", rig.FilesWith(t, sim, "/data", secret), nil)
 	})
 }
 
@@ -280,7 +256,7 @@ func TestMaxCompactionLagErasesAValue(t *testing.T) {
 				kit.Must(p.ProduceSync(ctx, r))(t)
 			}
 			kit.Advance(c.within)
-			kit.Eq(t, fmt.Sprintf("files with %+v", c), filesWith(t, sim, "/data", secret), nil)
+			kit.Eq(t, fmt.Sprintf("files with %+v", c), rig.FilesWith(t, sim, "/data", secret), nil)
 		})
 	}
 }
@@ -309,7 +285,7 @@ func TestCompactOutlastsARemovedSegment(t *testing.T) {
 			close(disk.resume)
 		}()
 		kit.Must(eng.Compact(ctx, "a"))(t)
-		kit.Eq(t, "files", filesWith(t, disk, "/data", secret), nil)
+		kit.Eq(t, "files", rig.FilesWith(t, disk, "/data", secret), nil)
 	})
 }
 

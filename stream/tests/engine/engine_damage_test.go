@@ -619,8 +619,8 @@ func TestStoreLogDamageAfterAKill(t *testing.T) {
 
 	for n := range commits {
 		image, text := sim.Crash(), fmt.Sprintf("commit %d;", n)
-		name := filesWith(t, image, "/data/meta", text)[0]
-		kit.Check(t, image.FlipBit(name, int64(bytes.Index(bytesOf(t, image, name), []byte(text)))))
+		name := rig.FilesWith(t, image, "/data/meta", text)[0]
+		kit.Check(t, image.FlipBit(name, int64(bytes.Index(rig.BytesOf(t, image, name), []byte(text)))))
 		for _, readOnly := range []bool{true, false} {
 			damaged, err := stream.Open("/data", internals.OnFS(image, stream.Options{ReadOnly: readOnly}))
 			if err == nil {

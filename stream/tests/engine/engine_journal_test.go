@@ -301,7 +301,7 @@ func withKilledJournal(t *testing.T, fn func(t *testing.T, disk *vfs.Sim)) {
 }
 
 func hasJournal(t *testing.T, disk vfs.FS) bool {
-	return strings.HasPrefix(string(bytesOf(t, disk, "/data/RUNNEL")), "runnel 2")
+	return strings.HasPrefix(string(rig.BytesOf(t, disk, "/data/RUNNEL")), "runnel 2")
 }
 
 func requireJournalledRecord(t *testing.T, disk vfs.FS) {

@@ -32,8 +32,8 @@ func TestEraseKeysLeavesNoBytes(t *testing.T) {
 
 	info := kit.Must(stream.EraseKeys(ctx, eng, "t", []byte("ann")))(t)
 	kit.Eq(t, "result", info, stream.EraseInfo{Found: 2, Tombstones: 2})
-	kit.Eq(t, "files with Ann's", len(filesWith(t, disk, "/data", "of Ann")), 0)
-	kit.Eq(t, "files with Bob's", len(filesWith(t, disk, "/data/topics", "of Bob")), 3)
+	kit.Eq(t, "files with Ann's", len(rig.FilesWith(t, disk, "/data", "of Ann")), 0)
+	kit.Eq(t, "files with Bob's", len(rig.FilesWith(t, disk, "/data/topics", "of Bob")), 3)
 
 	kit.Check(t, eng.Admin().AlterTopic(ctx, "t", map[string]string{"min.compaction.lag.ms": "3600000"}))
 	info, err := stream.EraseKeys(ctx, eng, "t", []byte("bob"))
