@@ -91,6 +91,9 @@ type Producer interface {
 	// Close flushes and closes the producer. If ctx ends first, the remaining records fail with ErrClosed, and callbacks get one
 	// more second. Callbacks that have not run by then run after Close has returned ErrClosed. Like Flush, it returns the first failure of
 	// a record that had no callback. Close is idempotent.
+	//
+	// If ctx has already ended, as in a deferred Close after a signal, Close still gets 5 s. Such calls on the producers, consumers and
+	// queues of one client share these 5 s, so that the program stops in time. The time grows back while no such call runs.
 	Close(ctx context.Context) error
 }
 
@@ -217,7 +220,7 @@ type Consumer interface {
 	// call Commit first. The same holds for Unsubscribe, Assign and Client.Close. If you leave a loop over Records or Batches by break,
 	// return or a panic, Close does not commit the record or slice that the loop body had.
 	//
-	// If ctx has already ended, nothing is committed and the records are read again: use context.WithoutCancel.
+	// If ctx has already ended, Close still gets up to 5 s; see Producer.Close.
 	Close(ctx context.Context) error
 }
 

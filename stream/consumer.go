@@ -160,7 +160,7 @@ func (e *Engine) newConsumer(ctx context.Context, c ConsumerConfig, forProcess b
 	}
 	if len(c.Topics) > 0 {
 		if err := co.Subscribe(c.Topics...); err != nil {
-			return nil, errors.Join(err, co.Close(ctx))
+			return nil, errors.Join(err, co.Close(client.WithoutGrace(ctx)))
 		}
 	}
 	return co, nil
@@ -236,7 +236,8 @@ func (c *consumer) Group() GroupMetadata {
 }
 
 func (c *consumer) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := c.e.grace.Extend(usercode.OrBackground(ctx))
+	defer done()
 	if err := c.commitQueue.checkNotInCallback(); err != nil {
 		return err
 	}

@@ -41,6 +41,7 @@ type Engine struct {
 	events, logs *usercode.Queue // run the calls of Options.Events and Options.Logger
 	pollTimeouts pollTimeouts
 	notices      client.Notices
+	grace        client.Grace
 	outboxes     client.Reports[OutboxMetrics]
 	forwarders   sync.Map // name → func() ForwarderMetrics
 	processors   client.Processors

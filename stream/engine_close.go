@@ -11,6 +11,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 )
 
@@ -99,7 +100,7 @@ var errCloseTimeout = fmt.Errorf("%w: Options.CloseTimeout has passed", kafka.Er
 // closeContext returns a context that outlives ctx and ends after Options.CloseTimeout. Its timer is not on the wheel,
 // which stops when the engine closes.
 func (e *Engine) closeContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(context.WithoutCancel(ctx), e.o.CloseTimeout, errCloseTimeout)
+	return context.WithTimeoutCause(client.WithoutGrace(context.WithoutCancel(ctx)), e.o.CloseTimeout, errCloseTimeout)
 }
 
 func clientsOfType[T closer](clients []closer) (found []T) {

@@ -91,7 +91,7 @@ func Erase(ctx context.Context, c Client, topic string, keys [][]byte, o EraseOp
 		if producer, err = c.NewProducer(bound.Exempt(ctx), ProducerConfig{Partitioner: ManualPartitioner()}); err != nil {
 			return report, err
 		}
-		defer func() { err = errors.Join(err, producer.Close(ctx)) }()
+		defer func() { err = errors.Join(err, producer.Close(client.WithoutGrace(ctx))) }()
 	}
 
 	values, err := findValues(ctx, c, topic, keys, hidden.Of(&o).See)

@@ -19,7 +19,7 @@ func consumeOrders(ctx context.Context, eng *stream.Engine, handle func(stream.R
 	if err != nil {
 		return err
 	}
-	defer c.Close(context.WithoutCancel(ctx)) // commits, and leaves the group
+	defer c.Close(ctx) // commits, and leaves the group
 
 	for r, err := range c.Records(ctx) { // until ctx ends
 		if err != nil {
@@ -73,7 +73,7 @@ func ExampleConsumer_batches() {
 
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Group: "search", Topics: []string{"orders"}, ManualCommit: true})
 	check(err)
-	defer c.Close(context.WithoutCancel(ctx))
+	defer c.Close(ctx)
 
 	for records, err := range c.Batches(ctx, 500, 10*time.Millisecond) { // up to 500 records, gathered for up to 10 ms
 		if err != nil {
@@ -137,7 +137,7 @@ func ExampleConsumer_seek() {
 
 	c, err := eng.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetEarliest})
 	check(err)
-	defer c.Close(context.WithoutCancel(ctx))
+	defer c.Close(ctx)
 	tp := stream.TopicPartition{Topic: "orders", Partition: 0}
 	check(c.Assign(tp))
 

@@ -24,7 +24,7 @@ func ExampleProducer_produceSync() {
 
 	p, err := eng.NewProducer(ctx, stream.ProducerConfig{})
 	check(err)
-	defer p.Close(context.WithoutCancel(ctx)) // writes what is still buffered
+	defer p.Close(ctx) // writes what is still buffered
 
 	receipt, err := p.ProduceSync(ctx, &stream.Record{Topic: "orders", Key: []byte("ann"), Value: []byte("2 apples")})
 	check(err) // the record now survives a power cut

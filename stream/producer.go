@@ -243,7 +243,8 @@ func (p *producer) flushPartition(pp *partitionProducer, c *syncCall) {
 }
 
 func (p *producer) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := p.e.grace.Extend(usercode.OrBackground(ctx))
+	defer done()
 	first := !p.closed.Swap(true)
 	var err error
 	switch {

@@ -84,6 +84,9 @@ type Queue interface {
 	// Close stops Run and waits for it; if ctx ends first, running handlers do not get the rest of DrainTimeout. Records that
 	// have not been acknowledged go back to the queue without using an attempt. Close is idempotent. A handler that calls it
 	// waits for DrainTimeout.
+	//
+	// If ctx has already ended, Close gets half of what is left of the 5 s that Producer.Close describes. The other half remains for
+	// the producers, whose records would be lost.
 	Close(ctx context.Context) error
 }
 
@@ -314,7 +317,8 @@ func (q *queueClient) Renew(ctx context.Context, ds ...*Delivery) error {
 }
 
 func (q *queueClient) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := q.engine.grace.ExtendForQueue(usercode.OrBackground(ctx))
+	defer done()
 	first := q.life.BeginClose()
 	q.member.StopAcquiring()
 	stopAborting := context.AfterFunc(ctx, q.life.Abort)

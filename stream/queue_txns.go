@@ -269,7 +269,7 @@ func (t *queueTxns) abort(tx *transaction) {
 
 func (t *queueTxns) dropProducer(ctx context.Context) {
 	if p := t.mu.producer; p != nil {
-		_ = p.Close(ctx) // its records belong to a transaction that has no commit
+		_ = p.Close(client.WithoutGrace(ctx)) // its records belong to a transaction that has no commit
 		t.setProducer(nil)
 	}
 }

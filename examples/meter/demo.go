@@ -138,7 +138,7 @@ func printLines(ctx context.Context, c stream.Client, count int, printer *log.Lo
 	if err != nil {
 		return err
 	}
-	defer consumer.Close(context.WithoutCancel(ctx))
+	defer consumer.Close(ctx)
 	for r, err := range consumer.Records(ctx) {
 		var line Line
 		if ctx.Err() != nil {

@@ -13,6 +13,7 @@
 //	queue_handler.go  one call of a handler: interceptors, panics, and the acknowledgement
 //	queue_deadline.go the context that ends after MaxRunTime
 //	queue_life.go     how Queue.Close stops the calls of Run
+//	grace.go          the time of a Close whose context has ended
 //	catchup.go        reading partitions up to their ends
 //	callbacks.go      interceptors and callbacks that panic
 //	spans.go          where the records are on which something has failed

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/elected"
 	"github.com/runnelmq/runnel/stream"
@@ -122,7 +123,7 @@ func (a admin) abortAsSuccessor(ctx context.Context, owner stream.TxnInfo, tp st
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, p.Close(ctx)) }()
+	defer func() { err = errors.Join(err, p.Close(client.WithoutGrace(ctx))) }()
 	s := p.(*producer).session
 	s.busy.Lock()
 	defer s.busy.Unlock()

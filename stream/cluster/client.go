@@ -136,6 +136,7 @@ type clusterClient struct {
 	outboxes   client.Reports[stream.OutboxMetrics]
 	processors client.Processors
 	notices    client.Notices
+	grace      client.Grace
 
 	hasUpgradedSequences atomic.Bool // so that not each named producer repeats the warning
 

@@ -119,7 +119,7 @@ func (c *clusterClient) newConsumer(ctx context.Context, cfg stream.ConsumerConf
 		err = co.subscribe(ctx, cfg.Topics)
 	}
 	if err != nil {
-		_ = co.Close(ctx)
+		_ = co.Close(client.WithoutGrace(ctx))
 		return nil, err
 	}
 	return co, nil
@@ -187,7 +187,8 @@ func (c *consumer) orAssignment(tps []stream.TopicPartition) []stream.TopicParti
 
 // Close commits, calls the listener and leaves the group.
 func (c *consumer) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := c.client.grace.Extend(usercode.OrBackground(ctx))
+	defer done()
 	if c.callbacks.IsCurrent() {
 		return errInCallback
 	}

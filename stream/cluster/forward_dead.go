@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/bound"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -70,7 +71,7 @@ func (f *forwarder) storeDeadLetters(ctx context.Context, letters []stream.Recor
 	if err != nil {
 		return nil, err
 	}
-	defer p.Close(ctx)
+	defer p.Close(client.WithoutGrace(ctx))
 	return p.ProduceAll(ctx, letters, nil)
 }
 

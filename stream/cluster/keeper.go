@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/workers/elected"
@@ -196,7 +197,7 @@ func (c *clusterClient) newFullQueue(ctx context.Context, config stream.QueueCon
 		return nil, err
 	}
 	if err := c.register(q); err != nil {
-		_ = q.Close(ctx) // it has no jobs
+		_ = q.Close(client.WithoutGrace(ctx)) // it has no jobs
 		return nil, err
 	}
 	return q, nil
@@ -220,7 +221,8 @@ func (q *fullQueue) noteWorker() {
 }
 
 func (q *fullQueue) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := q.client.grace.ExtendForQueue(usercode.OrBackground(ctx))
+	defer done()
 	defer q.client.unregister(q)
 	defer q.handOver(ctx, q.DrainTimeout())
 	return q.Worker.Close(ctx)

@@ -173,7 +173,7 @@ func (d *processDriver) Sleep(ctx context.Context, delay time.Duration) error {
 }
 
 func (d *processDriver) CloseContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), d.producer.conn.timeout)
+	return context.WithTimeout(client.WithoutGrace(context.WithoutCancel(ctx)), d.producer.conn.timeout)
 }
 
 // processTxn is the transaction that fn gets, which it may not end.

@@ -282,7 +282,8 @@ func (p *producer) insideCallback() bool { return p.callbacks.IsCurrent() }
 // Close sends what is buffered, and aborts the open transaction. A second call waits for the first, unless it comes
 // from a callback.
 func (p *producer) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := p.client.grace.Extend(usercode.OrBackground(ctx))
+	defer done()
 	p.mu.Lock()
 	first, txn := !p.mu.closed, p.mu.txn
 	p.mu.closed = true

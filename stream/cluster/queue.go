@@ -204,7 +204,7 @@ func (c *clusterClient) newShareQueue(ctx context.Context, cfg stream.QueueConfi
 		err = c.register(q)
 	}
 	if err != nil {
-		_ = q.Close(ctx)
+		_ = q.Close(client.WithoutGrace(ctx))
 		return nil, err
 	}
 	return q, nil
@@ -518,7 +518,8 @@ func (q *queue) insideCallback() bool { return q.events.IsCurrent() }
 
 // Close stops Run, sends the acknowledgements, releases all other records, and leaves the group.
 func (q *queue) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := q.client.grace.ExtendForQueue(usercode.OrBackground(ctx))
+	defer done()
 	first := q.life.BeginClose()
 	q.mu.Lock()
 	q.mu.changed.Broadcast()

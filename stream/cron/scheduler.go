@@ -55,6 +55,7 @@ type Scheduler struct {
 	logger  *slog.Logger
 	drops   dropLog
 	probe   probe
+	grace   client.Grace
 	turns   bound.Turns // at full topics
 	closed  chan struct{}
 
@@ -235,8 +236,10 @@ func (s *Scheduler) List(ctx context.Context) iter.Seq2[Status, error] {
 }
 
 // Close waits for a write that is under way, ends Run, and releases the producer. The jobs stay stored. It is idempotent.
+// If ctx has already ended, it still waits for up to 5 s.
 func (s *Scheduler) Close(ctx context.Context) error {
-	ctx = usercode.OrBackground(ctx)
+	ctx, done := s.grace.Extend(usercode.OrBackground(ctx))
+	defer done()
 	err := s.inTurn(ctx, func() error {
 		close(s.closed)
 		s.release(ctx)

@@ -674,3 +674,19 @@ func TestRetryOfAJob(t *testing.T) {
 		kit.Eq(r.t, "failed records", failedAfter(time.Second), inTwoAttempts/2*3)
 	})
 }
+
+// After a signal, a deferred Close waits for the write that is under way.
+func TestCloseWithAnEndedContext(t *testing.T) {
+	withRig(t, func(r *rig) {
+		s := r.open()
+		streamtest.SlowNextSync(r.t, r.eng, "", time.Second)
+		isSet := make(chan error)
+		go func() { isSet <- s.Set(r.t.Context(), nightly) }()
+		synctest.Wait()
+		ended, cancel := context.WithCancel(r.t.Context())
+		cancel()
+		err := s.Close(ended)
+		kit.Check(r.t, errors.Join(err, <-isSet))
+		kit.Is(r.t, s.Set(r.t.Context(), nightly), stream.ErrClosed)
+	})
+}

@@ -67,7 +67,7 @@ func (s *Spool) Drain(ctx context.Context, client *http.Client, sink string) err
 	if err != nil {
 		return err
 	}
-	defer consumer.Close(context.WithoutCancel(ctx))
+	defer consumer.Close(ctx)
 	for {
 		lines, err := consumer.Poll(ctx, 1000)
 		if err != nil {

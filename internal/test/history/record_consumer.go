@@ -234,12 +234,12 @@ func (s *Session) NewConsumer(ctx context.Context, c stream.ConsumerConfig) (str
 	return &consumer{Consumer: inner, session: s, reader: r, series: r.opened.began}, nil
 }
 
-// CloseConsumers closes the session's consumers, and ignores their errors.
+// CloseConsumers closes the session's consumers, and ignores their errors. If ctx has ended, they commit nothing.
 func (s *Session) CloseConsumers(ctx context.Context) {
 	var all []stream.Consumer
 	s.history.note(func(tick) { all = s.consumers })
 	for _, c := range all {
-		_ = c.Close(ctx)
+		_ = c.Close(client.WithoutGrace(ctx))
 	}
 }
 

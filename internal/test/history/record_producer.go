@@ -150,7 +150,10 @@ func (p *producer) Flush(ctx context.Context) error {
 }
 
 func (p *producer) Close(ctx context.Context) error {
-	return errors.Join(p.Producer.Close(p.session.expire(ctx)), p.unreported.Take())
+	if ctx != nil && ctx.Err() == nil { // the fault stands for a deadline that passes during the call
+		ctx = client.WithoutGrace(p.session.expire(ctx))
+	}
+	return errors.Join(p.Producer.Close(ctx), p.unreported.Take())
 }
 
 func (p *producer) Begin(ctx context.Context) (stream.Txn, error) {

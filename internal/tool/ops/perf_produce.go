@@ -13,6 +13,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/chans"
 	"github.com/runnelmq/runnel/internal/base/hidden"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -196,8 +197,8 @@ func perfProduce(ctx context.Context, b backendClient, req PerfRequest, out Out[
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	defer func() {
-		closing := ctx                 // after an interruption or a failure, the buffered records are not worth a wait
-		if req.TransactionalID != "" { // but an open transaction would hold up readers
+		closing := client.WithoutGrace(ctx) // after an interruption or a failure, the buffered records are not worth a wait
+		if req.TransactionalID != "" {      // but an open transaction would hold up readers
 			closing = context.WithoutCancel(ctx)
 		}
 		err = cmp.Or(err, w.Close(closing))

@@ -102,7 +102,7 @@ func produce(ctx context.Context, b backendClient, req ProduceRequest, out Out[P
 		}
 		done.Records = done.Prefix + len(done.Later)
 	}
-	return errors.Join(err, p.Close(ctx), out.Send(done))
+	return errors.Join(err, p.Close(client.WithoutGrace(ctx)), out.Send(done))
 }
 
 // validRecords converts records until it meets one that the topic would refuse, and returns the error of that record. A producer alone

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/records"
 	"github.com/runnelmq/runnel/stream"
@@ -256,7 +257,7 @@ func runSchedule(ctx context.Context, b backendClient, req OneSchedule, out Out[
 		return err
 	}
 	_, err = producer.ProduceSync(ctx, &record)
-	if err := errors.Join(err, producer.Close(ctx)); err != nil {
+	if err := errors.Join(err, producer.Close(client.WithoutGrace(ctx))); err != nil {
 		return err
 	}
 	run.Executed = true

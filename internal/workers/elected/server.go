@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
@@ -83,7 +84,7 @@ func (s *server) close() {
 	defer cancel()
 	records, _ := s.takeRecords()
 	_, _ = s.producer.ProduceAll(ctx, records, nil)
-	_ = s.producer.Close(ctx)
+	_ = s.producer.Close(client.WithoutGrace(ctx))
 }
 
 func (s *server) receive() error {

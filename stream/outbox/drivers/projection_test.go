@@ -33,7 +33,7 @@ func project(ctx context.Context, client stream.Client, db *sql.DB) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close(context.WithoutCancel(ctx))
+	defer c.Close(ctx)
 	positions := map[int32]int64{} // what this run has last seen in the table
 	for _, tp := range c.Assignment() {
 		var next int64

@@ -25,7 +25,7 @@ func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, t
 	if err != nil {
 		return err
 	}
-	defer c.Close(context.WithoutCancel(ctx))
+	defer c.Close(ctx)
 	if err := c.Assign(tp); err != nil {
 		return err
 	}

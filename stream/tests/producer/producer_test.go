@@ -1,6 +1,7 @@
 package producer_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -209,7 +210,7 @@ func TestCloseWhileGoroutinesProduce(t *testing.T) {
 	}
 }
 
-// Close with an expired context immediately fails the records that callers are waiting for.
+// Close with an expired context fails the records that callers are waiting for as soon as its 5 s have passed.
 func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := vfs.NewSim(1)
@@ -234,7 +235,7 @@ func TestProducerCloseGivesUpAtOnceWhenItsTimeIsOver(t *testing.T) {
 			})
 			var got error
 			p.Produce(t.Context(), &stream.Record{Topic: "a"}, func(_ stream.Receipt, err error) { got = err })
-			rig.WantDuration(t, "close", 0, func() { kit.Is(t, p.Close(ended), stream.ErrClosed) })
+			rig.WantDuration(t, "close", 5*time.Second, func() { kit.Is(t, p.Close(ended), stream.ErrClosed) })
 			kit.Is(t, got, stream.ErrClosed, stream.ErrOutcomeUnknown)
 			sim.Inject(nil)
 			time.Sleep(2 * time.Minute)
@@ -302,7 +303,7 @@ func TestFlushAfterClose(t *testing.T) {
 	})
 }
 
-// Close with an expired context fails all pending records without waiting for the disk. Appended records have an
+// When its time is over, Close fails all pending records without waiting for the disk. Appended records have an
 // unknown outcome; the others were not sent.
 func TestCloseWithoutTime(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
@@ -331,14 +332,15 @@ func TestCloseWithoutTime(t *testing.T) {
 				ctx = c
 			}
 			_ = p.Close(ctx)
-			kit.Eq(t, "Close took", time.Since(a.begin), timeout)
+			took := cmp.Or(timeout, 5*time.Second) // a context that has ended still gets that long
+			kit.Eq(t, "Close took", time.Since(a.begin), took)
 			synctest.Wait()
 			kit.Eq(t, "answers when Close has returned", len(a.list), 5)
 			for i, got := range a.some(5) {
 				kit.Eq(t, "order", got.n, i)
 				kit.Is(t, got.err, stream.ErrClosed)
 				kit.Eq(t, fmt.Sprintf("record %d: unknown", i), errors.Is(got.err, stream.ErrOutcomeUnknown), i < 2)
-				kit.Eq(t, "answered after", got.at, timeout)
+				kit.Eq(t, "answered after", got.at, took)
 			}
 			err := <-call
 			kit.Is(t, err, stream.ErrClosed)

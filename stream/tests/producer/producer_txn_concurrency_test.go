@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/storage/vfs"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
@@ -275,7 +276,7 @@ func TestCloseBesideCommitOfATxn(t *testing.T) {
 		}()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		_ = p.Close(ended)
+		_ = p.Close(client.WithoutGrace(ended))
 		<-done
 		if n := len(rig.Seen(t, eng, stream.ReadCommitted, rig.TP("a", 0), rig.TP("a", 1))); n != 0 && n != 2 {
 			t.Fatalf("%d of 2 records are seen", n)
