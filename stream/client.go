@@ -217,8 +217,9 @@ type Consumer interface {
 	// ErrClosed.
 	//
 	// The records of the last Poll are not finished, so they are delivered again, and Close logs a warning. If you have handled them,
-	// call Commit first. The same holds for Unsubscribe, Assign and Client.Close. If you leave a loop over Records or Batches by break,
-	// return or a panic, Close does not commit the record or slice that the loop body had.
+	// call Commit first. The same holds for Client.Close, and for the partitions that Subscribe, Unsubscribe or Assign take away. If you
+	// leave a loop over Records or Batches by break, return or a panic, Close does not commit the record or slice that the loop body
+	// had.
 	//
 	// If ctx has already ended, Close still gets up to 5 s; see Producer.Close.
 	Close(ctx context.Context) error

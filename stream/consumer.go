@@ -337,6 +337,11 @@ func (c *consumer) abandonLastPoll() {
 func (c *consumer) warnOfLastPoll(kept []*broker.Partition) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.warnOfLastPollLocked(kept)
+}
+
+// warnOfLastPollLocked is warnOfLastPoll with c.mu held.
+func (c *consumer) warnOfLastPollLocked(kept []*broker.Partition) {
 	if !c.autoCommitEnabled() || !c.mu.hasPolled || c.mu.crashed {
 		return
 	}

@@ -278,7 +278,9 @@ func (c *consumer) revoke(ctx context.Context, tps []TopicPartition) error {
 	c.callListener(RebalanceListener.Revoked, tps)
 	c.mu.Lock() // even if Close has begun, so that it does not revoke them again
 	defer c.mu.Unlock()
-	c.setAssignment(c.assignmentWithout(tps))
+	kept := c.assignmentWithout(tps)
+	c.warnOfLastPollLocked(kept) // Subscribe revokes between two polls
+	c.setAssignment(kept)
 	return nil
 }
 

@@ -146,8 +146,9 @@ func (c *consumer) subscribeInGroup(s subscription) error {
 	if err := c.lockIfOpen(); err != nil {
 		return err
 	}
-	if c.mu.member.id == "" {
-		c.setAssignment(nil) // drop a manual assignment
+	if c.mu.member.id == "" { // drop a manual assignment
+		c.warnOfLastPollLocked(nil)
+		c.setAssignment(nil)
 	}
 	s.inheritSince(&c.mu.sub, c.e.b.Catalog.Changes())
 	earlier := c.mu.member.topics

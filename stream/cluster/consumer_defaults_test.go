@@ -86,6 +86,40 @@ func TestCloseWarnsOfTheLastPoll(t *testing.T) {
 	}
 }
 
+// A Subscribe that takes away a partition warns of its last Poll, as Close does. One that keeps the partition repeats nothing.
+func TestSubscribeWarnsOfTheLastPoll(t *testing.T) {
+	for name, test := range map[string]struct {
+		assigns, commits bool
+		topics           []string
+		warns            bool
+	}{
+		"another topic":  {topics: []string{"u"}, warns: true},
+		"after Assign":   {assigns: true, topics: []string{"t"}, warns: true},
+		"one more topic": {topics: []string{"t", "u"}},
+		"after Commit":   {commits: true, topics: []string{"u"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			observed(t, stream.Options{}, func(t *testing.T, c stream.Client, o *observer) {
+				create(t, c, "t", 1)
+				create(t, c, "u", 1)
+				fill(t, c, tp("t", 0), 0, 10)
+				co := newConsumer(t, c, billing())
+				if test.assigns {
+					kit.Check(t, co.Assign(tp("t", 0)))
+				}
+				kit.Eq(t, "records", len(kit.Must(co.Poll(t.Context(), 100))(t)), 10)
+				if test.commits {
+					kit.Check(t, co.Commit(t.Context()))
+				}
+				kit.Check(t, co.Subscribe(test.topics...))
+				synctest.Wait()
+				kit.Eq(t, "warnings in "+o.String(), o.Count(lastPollWarning) == 1, test.warns)
+				kit.Eq(t, "it names the records", o.Count("t-0 offsets 0 to 9") == 1, test.warns)
+			})
+		})
+	}
+}
+
 // Close does not move an offset back behind a transaction that has committed the last poll (E4).
 func TestCloseKeepsTheOffsetOfATransaction(t *testing.T) {
 	everywhere(t, func(t *testing.T, c stream.Client, _ func() stream.Client) {
