@@ -2,12 +2,16 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -50,8 +54,29 @@ func (a admin) liveBrokers(ctx context.Context) (brokers []kmsg.MetadataResponse
 // createReplicated creates a topic with safeReplicas and safeInSync, where the cluster's defaults are lower and the program has not
 // chosen.
 //
-// It asks for three replicas even if only two brokers are up, since Kafka also places replicas on a broker that is restarting.
+// A broker that is shutting down is still listed, but takes no replicas. Fewer replicas would stay for good, so if enough brokers are
+// listed, a refusal of the number of replicas is retried for Options.RequestTimeout.
 func (a admin) createReplicated(ctx context.Context, name string, c stream.TopicConfig, brokers []kmsg.MetadataResponseBroker) error {
+	hasEnoughBrokers := len(brokers) >= max(safeReplicas, a.client.options.ReplicationFactor)
+	deadline := time.Now().Add(a.conn.timeout)
+	for failures := 0; ; failures++ {
+		err := a.tryReplicated(ctx, name, c, brokers)
+		if !hasEnoughBrokers || !isAny(err, kerr.InvalidReplicationFactor) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%w: the cluster lists %d brokers, but has refused the topic's replicas for %v; try again when all "+
+				"brokers are up, or set Options.ReplicationFactor: %v", kafka.ErrTimeout, len(brokers), a.conn.timeout, err)
+		}
+		if !chans.Sleep(ctx, backoff(failures)) {
+			return kafka.ContextError(ctx)
+		}
+	}
+}
+
+// tryReplicated is one attempt of createReplicated. It asks for three replicas even if only two brokers are up, since Kafka also places
+// replicas on a broker that is down.
+func (a admin) tryReplicated(ctx context.Context, name string, c stream.TopicConfig, brokers []kmsg.MetadataResponseBroker) error {
 	t, preview, err := a.negotiateTopic(ctx, name, c, validate)
 	if err != nil {
 		return err
@@ -76,7 +101,8 @@ func (a admin) createReplicated(ctx context.Context, name string, c stream.Topic
 	var refusal error
 	for _, next := range append(safer, t) {
 		_, err = a.requestTopic(ctx, next, apply)
-		if !isRefusedSetting(err) && !isAny(err, kerr.InvalidReplicationFactor) {
+		lacksBrokers := len(brokers) < safeReplicas && isAny(err, kerr.InvalidReplicationFactor)
+		if !isRefusedSetting(err) && !lacksBrokers {
 			break
 		}
 		refusal = err

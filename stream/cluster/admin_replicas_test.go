@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
@@ -47,6 +48,7 @@ type replicaCase struct {
 	brokers, replicas, inSync int // the last two are the cluster's defaults
 	hidesDefaults             bool
 	refuses                   func(replicas int16, setsInSync bool) bool // the policy
+	restart                   time.Duration                              // for so long, one broker is listed but takes no replicas
 	options                   cluster.Options
 
 	want  string
@@ -56,11 +58,13 @@ type replicaCase struct {
 // start gives kfake the default of replicas, the policy and the rights of the case.
 func (c replicaCase) start(t *testing.T) ([]string, dialFunc) {
 	var network kfake.VirtualNetwork
+	brokers := cmp.Or(c.brokers, 3)
 	k := kit.Must(kfake.NewCluster(
-		kfake.Ports([]int{9001, 9002, 9003, 9004, 9005}[:cmp.Or(c.brokers, 3)]...), kfake.ListenFn(network.Listen),
+		kfake.Ports([]int{9001, 9002, 9003, 9004, 9005}[:brokers]...), kfake.ListenFn(network.Listen),
 		kfake.BrokerConfigs(map[string]string{"min.insync.replicas": fmt.Sprint(max(c.inSync, 1))}),
 	))(t)
 	t.Cleanup(k.Close)
+	restarted := time.Now().Add(c.restart)
 	k.ControlKey(int16(kmsg.CreateTopics), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		k.KeepControl()
 		create, resp := req.(*kmsg.CreateTopicsRequest), req.ResponseKind().(*kmsg.CreateTopicsResponse)
@@ -73,6 +77,8 @@ func (c replicaCase) start(t *testing.T) ([]string, dialFunc) {
 			setsInSync = setsInSync || setting.Name == "min.insync.replicas"
 		}
 		switch {
+		case time.Now().Before(restarted) && int(topic.ReplicationFactor) >= brokers:
+			answer.ErrorCode = kerr.InvalidReplicationFactor.Code
 		case c.refuses != nil && c.refuses(topic.ReplicationFactor, setsInSync):
 			answer.ErrorCode = kerr.PolicyViolation.Code
 		case !c.hidesDefaults || !create.ValidateOnly:
@@ -106,6 +112,8 @@ func TestReplicasOfANewTopic(t *testing.T) {
 		"left to the cluster":     {options: cluster.Options{TopicDefaults: inSync("")}, want: "3/1"},
 		"a policy on replicas":    {refuses: func(n int16, _ bool) bool { return n > 1 }, want: "1/1", warns: true},
 		"a policy on the setting": {refuses: func(_ int16, isSet bool) bool { return isSet }, want: "3/1", warns: true},
+		"a restart":               {restart: 10 * time.Second, want: "3/2"},
+		"a restart, by default":   {restart: 10 * time.Second, replicas: 3, want: "3/2"},
 		"hidden on three brokers": {hidesDefaults: true, want: "3/2"},
 		"hidden, and too few":     {hidesDefaults: true, brokers: 5, want: "1/1", warns: true},
 		"hidden on five brokers":  {hidesDefaults: true, brokers: 5, replicas: 5, inSync: 3, want: "5/3"},
@@ -121,6 +129,20 @@ func TestReplicasOfANewTopic(t *testing.T) {
 			})
 		})
 	}
+}
+
+// If three brokers are listed and keep refusing three replicas, the topic is not created with fewer.
+func TestReplicasThatStayRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		seeds, dial := replicaCase{restart: time.Hour}.start(t)
+		err := connect(t, seeds, cluster.Options{Dial: dial}).Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{})
+		kit.Says(t, err, stream.ErrTimeout, "Options.ReplicationFactor")
+		kit.Eq(t, "topics", len(replicationOf(t, seeds, dial)), 0)
+
+		// No wait can help a program that asks for more replicas than there are brokers.
+		tooMany := connect(t, seeds, cluster.Options{Dial: dial, ReplicationFactor: 4})
+		kit.Is(t, tooMany.Admin().CreateTopic(t.Context(), "t", stream.TopicConfig{}), stream.ErrInvalidConfig)
+	})
 }
 
 // On a stock cluster, the topics of queues, processors, schedulers and the outbox are replicated.
