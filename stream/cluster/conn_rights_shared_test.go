@@ -101,7 +101,6 @@ const (
 	listingFails   = iota + 1
 	groupFails     // of theirs
 	brokerIsBehind // it does not know the topics of theirs
-	listsAllGroups
 )
 
 var errLookup = errors.New("the lookup has failed")
@@ -110,9 +109,6 @@ func (c faultyCluster) QueueGroups(ctx context.Context) ([]string, error) {
 	c.of.rounds.Add(1)
 	if c.of.fault.Load() == listingFails {
 		return nil, errLookup
-	}
-	if c.of.fault.Load() == listsAllGroups {
-		return []string{c.of.mine, c.of.theirs}, nil
 	}
 	return c.Cluster.QueueGroups(ctx)
 }
@@ -296,13 +292,40 @@ var hiddenQueueScenarios = map[string]func(s *sharedTopic){
 		s.expireTheirGroup()
 		s.wantDeleted("after that")
 	},
-	"a group that is listed but may not be described is not seen": func(s *sharedTopic) {
-		kit.Check(s, s.openTheirs(s.elsewhere).Close())
-		s.broker.grantOnly(s.T, "app", append(s.rightsOfMine(), "Describe cluster kafka-cluster"))
-		s.fault.Store(listsAllGroups) // as Kafka does for that right, and kfake does not
+	"nothing is deleted without Describe on all groups": func(s *sharedTopic) {
+		kit.Check(s, s.openTheirs(s.jobs).Close())
+		s.broker.grantOnly(s.T, "app", s.rightsOfMine())
 		s.produceOld()
+		mine := s.openMine()
+		kit.Await(s, hang, "the keeper names the right", func() bool { return s.log.Count("Describe on all groups") > 0 })
+		kit.Eq(s, "records", s.records(), 10)
+		kit.Check(s, mine.Close())
+
+		s.grantMine()
+		s.openTheirs(s.jobs)
 		s.openMine()
-		s.wantDeleted("as without that right")
+		s.wantDeleted("with the right")
+	},
+	"a consumer group keeps the records from its offset on": func(s *sharedTopic) {
+		s.produceOld()
+		commit := func(offset int64) {
+			kit.Check(s, s.admin.Admin().SetOffsets(s.Context(), s.theirs, stream.Offsets{tp(s.jobs, 0): {Offset: offset}}))
+		}
+		commit(4)
+		s.openMine()
+		kit.Await(s, hang, "records are deleted", func() bool { return s.records() < 10 })
+		s.awaitRounds()
+		kit.Eq(s, "records", s.records(), 6)
+		commit(10)
+		s.wantDeleted("once the group has read them")
+		kit.Eq(s, "warnings", s.log.Count("cannot delete"), 0)
+	},
+	"the offset of a group that has become a queue holds nothing back": func(s *sharedTopic) {
+		s.produceOld()
+		kit.Check(s, s.admin.Admin().SetOffsets(s.Context(), s.theirs, stream.Offsets{tp(s.jobs, 0): {Offset: 4}}))
+		s.open(s.options("other"), nil, stream.QueueConfig{Group: s.theirs, FromGroup: s.theirs, Topics: []string{s.jobs}})
+		s.openMine()
+		s.wantDeleted("that both queues have copied")
 	},
 	"nothing is deleted while a lookup fails": func(s *sharedTopic) {
 		s.openTheirs(s.elsewhere)

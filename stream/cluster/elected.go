@@ -2,17 +2,20 @@ package cluster
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/runnelmq/runnel/group"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/internal/workers/elected"
@@ -135,6 +138,75 @@ func (c electedCluster) QueueGroups(ctx context.Context) (names []string, err er
 		}
 	}
 	return names, err
+}
+
+// CheckAllGroups asks for a group with a random name, which only a right on all groups covers. Kafka has no request for that right, and
+// without it leaves groups out of its list in silence.
+func (c electedCluster) CheckAllGroups(ctx context.Context) error {
+	_, err := c.conn.committed(ctx, rand.Text()+".runnel-probe", nil, false)
+	return err
+}
+
+func (c electedCluster) GroupPositions(ctx context.Context, tps []stream.TopicPartition) (map[stream.TopicPartition]int64, error) {
+	groups, err := c.conn.listGroups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	lowest := map[stream.TopicPartition]int64{}
+	for _, g := range groups {
+		if g.ProtocolType == electionProtocolType { // its offsets are reports, or those of the consumer group that it once was
+			continue
+		}
+		positions, err := c.positionsOf(ctx, g, tps)
+		if err != nil {
+			return nil, fmt.Errorf("the group %q: %w", g.Group, err)
+		}
+		for tp, offset := range positions {
+			if known, ok := lowest[tp]; !ok || offset < known {
+				lowest[tp] = offset
+			}
+		}
+	}
+	return lowest, nil
+}
+
+// positionsOf returns the first offset that a group needs in each of a topic's partitions that it reads.
+func (c electedCluster) positionsOf(
+	ctx context.Context, g kmsg.ListGroupsResponseGroup, tps []stream.TopicPartition,
+) (map[stream.TopicPartition]int64, error) {
+	positions := map[stream.TopicPartition]int64{}
+	isShareGroup := strings.EqualFold(g.GroupType, "share")
+	if isShareGroup {
+		stored, err := c.conn.sharePositions(ctx, g.Group)
+		if err != nil && !errors.Is(err, kafka.ErrUnknownGroup) {
+			return nil, err
+		}
+		for _, tp := range tps {
+			if at, ok := stored[tp]; at.err != nil {
+				return nil, at.err
+			} else if ok {
+				positions[tp] = max(at.start, 0)
+			}
+		}
+	} else {
+		committed, err := c.conn.committed(ctx, g.Group, tps, false)
+		if err != nil {
+			return nil, err
+		}
+		for tp, at := range committed {
+			positions[tp] = at.Offset
+		}
+	}
+
+	// A group that subscribes reads the whole topic. Some clients commit nothing for a partition until they have read a record there.
+	if len(positions) > 0 && (isShareGroup || g.ProtocolType == group.ConsumerProtocol) {
+		for _, tp := range tps {
+			if _, ok := positions[tp]; !ok {
+				positions[tp] = 0
+			}
+		}
+	}
+	return positions, nil
 }
 
 func (c electedCluster) NewFetcher(onProgress func()) (elected.Fetcher, error) {

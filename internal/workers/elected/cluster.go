@@ -40,6 +40,11 @@ type Cluster interface {
 	Group(ctx context.Context, name string) (Group, error)
 	// QueueGroups returns the names of the groups that elect a keeper, as far as the cluster shows them to this client.
 	QueueGroups(ctx context.Context) ([]string, error)
+	// CheckAllGroups returns keeper.ErrAccessDenied unless the client may describe all groups.
+	CheckAllGroups(ctx context.Context) error
+	// GroupPositions returns, for each of the partitions that a consumer group or a share group reads, the lowest offset that such a
+	// group still needs. The partitions are all those of one topic.
+	GroupPositions(ctx context.Context, tps []stream.TopicPartition) (map[stream.TopicPartition]int64, error)
 }
 
 // Topic describes a topic.

@@ -2,20 +2,25 @@ package elected
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/chans"
+	"github.com/runnelmq/runnel/internal/workers/keeper"
 	"github.com/runnelmq/runnel/stream"
 )
 
 // Kafka has no DeleteFinished, and any retention would delete jobs while no keeper is up to copy them. So the keepers delete the
-// records that all queues have copied. Kafka takes no setting that it does not know, so a retention that never ends marks the topic.
+// records that all queues have copied and all groups have read. Kafka takes no setting that it does not know, so a retention that never
+// ends marks the topic.
 const (
 	// FinishedRetention is the retention.ms that stands for DeleteFinished. It is 100 years.
 	FinishedRetention = "3155760000000"
-	// keptForGroups is how long records are kept even though all queues have copied them, since consumer groups may read them.
+	// keptForGroups is how long records are kept even though all queues have copied them, since a group that has no offset yet may
+	// read them. It goes by their timestamps.
 	keptForGroups = 7 * 24 * time.Hour
 	// weekRetention is Kafka's default, and on a stored topic it may stand for DeleteFinished.
 	weekRetention = "604800000"
@@ -78,7 +83,9 @@ func (t *term) applyRetention(topic, retention string, ends []int64, last deleti
 	case retention == FinishedRetention && len(ends) > 0:
 		// The other queues are looked up even if no record is old yet. By the time a record is old, Kafka has forgotten their groups.
 		var others []otherQueue
-		others, err = t.otherQueuesOf(topic)
+		if err = t.checkAllGroups(); err == nil {
+			others, err = t.otherQueuesOf(topic)
+		}
 		d.awaitsQueue = hasAwaited(others)
 		if err == nil {
 			err = t.deleteCopied(topic, ends, others)
@@ -94,6 +101,15 @@ func (t *term) applyRetention(topic, retention string, ends []int64, last deleti
 	d.hasWarned = warning != ""
 	d.hasFailed = err != nil
 	return d
+}
+
+// checkAllGroups returns an error unless the keeper can see every group, and so every queue, that may need records.
+func (t *term) checkAllGroups() error {
+	err := t.Cluster.CheckAllGroups(t.ctx)
+	if errors.Is(err, keeper.ErrAccessDenied) {
+		return fmt.Errorf("%w: the queue needs Describe on all groups, to see which of them still need the records", keeper.ErrAccessDenied)
+	}
+	return err
 }
 
 func (t *term) watchAwaitedQueues(deletions map[string]deletion) {
@@ -125,28 +141,9 @@ func (t *term) confirmedEnds(topic string) (ends []int64) {
 	return ends
 }
 
-// deleteCopied deletes the old records of a topic that all its queues have copied. ends says how far this queue has copied each
-// partition.
+// deleteCopied deletes the old records of a topic that all its queues have copied, and all its groups have read. ends says how far this
+// queue has copied each partition.
 func (t *term) deleteCopied(topic string, ends []int64, others []otherQueue) error {
-	before, err := t.oldRecords(topic, ends)
-	if len(before) == 0 || err != nil {
-		return err
-	}
-	for _, other := range others {
-		theirs := other.report.copiedEnds(t.copiedPrefix(topic))
-		for tp := range before {
-			if int(tp.Partition) >= len(theirs) {
-				return other.mayNeedError()
-			}
-			before[tp] = min(before[tp], theirs[tp.Partition])
-		}
-	}
-	return t.Cluster.Admin().DeleteRecords(t.ctx, before)
-}
-
-// oldRecords returns the offset up to which a topic's records lie below ends and are older than keptForGroups, for each partition
-// that has such records.
-func (t *term) oldRecords(topic string, ends []int64) (map[stream.TopicPartition]int64, error) {
 	before := map[stream.TopicPartition]int64{}
 	for n, end := range ends {
 		before[stream.TopicPartition{Topic: topic, Partition: int32(n)}] = end
@@ -156,11 +153,41 @@ func (t *term) oldRecords(topic string, ends []int64) (map[stream.TopicPartition
 	starts, startsErr := admin.StartOffsets(t.ctx, tps...)
 	young, youngErr := admin.OffsetsForTime(t.ctx, time.Now().Add(-keptForGroups), tps...)
 	if err := cmp.Or(startsErr, youngErr); err != nil {
-		return nil, err
+		return err
+	}
+
+	// keepFrom spares a partition's records from an offset on. before has only partitions in which some are left to delete.
+	keepFrom := func(tp stream.TopicPartition, offset int64) {
+		before[tp] = min(before[tp], offset)
+		if before[tp] <= starts[tp].Offset {
+			delete(before, tp)
+		}
 	}
 	for tp, first := range young {
-		before[tp] = min(before[tp], first.Offset)
+		keepFrom(tp, first.Offset)
 	}
-	maps.DeleteFunc(before, func(tp stream.TopicPartition, end int64) bool { return end <= starts[tp].Offset })
-	return before, nil
+	for _, other := range others {
+		theirs := other.report.copiedEnds(t.copiedPrefix(topic))
+		for tp := range before {
+			if int(tp.Partition) >= len(theirs) {
+				return other.mayNeedError()
+			}
+			keepFrom(tp, theirs[tp.Partition])
+		}
+	}
+	if len(before) == 0 {
+		return nil
+	}
+
+	positions, err := t.Cluster.GroupPositions(t.ctx, tps) // last, since it takes a request for each group
+	if err != nil {
+		return fmt.Errorf("cannot see whether a group needs them: %w", err)
+	}
+	for tp, offset := range positions {
+		keepFrom(tp, offset)
+	}
+	if len(before) == 0 {
+		return nil
+	}
+	return admin.DeleteRecords(t.ctx, before)
 }

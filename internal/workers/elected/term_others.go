@@ -120,10 +120,6 @@ func (s *survey) addHidden(other *site) error {
 		return nil
 	}
 	g, err := other.Cluster.Group(s.term.ctx, other.queue)
-	if errors.Is(err, keeper.ErrAccessDenied) { // a client that may describe the cluster is told of all groups
-		s.addIfRemembered(other)
-		return nil
-	}
 	if err != nil {
 		return err
 	}
@@ -158,19 +154,11 @@ func (s *survey) addHidden(other *site) error {
 }
 
 // addWithoutGroup looks at a hidden queue whose group is gone. If the queue has run too recently for its group to have expired,
-// the queue has been deleted.
+// the queue has been deleted. Otherwise it counts if the state remembers that it has worked on the topic.
 func (s *survey) addWithoutGroup(other *site) {
-	ranAt := time.UnixMilli(s.hidden[other.queue].RanAt)
-	if time.Since(ranAt) < cmp.Or(s.term.MinGroupRetention, minGroupRetention) {
-		delete(s.hidden, other.queue)
-	}
-	s.addIfRemembered(other)
-}
-
-// addIfRemembered handles a hidden queue about which the cluster now shows nothing. It adds the queue if the state remembers that
-// it has worked on the topic, and forgets the queue otherwise.
-func (s *survey) addIfRemembered(other *site) {
-	if !s.hidden[other.queue].WorksOnTopic {
+	known := s.hidden[other.queue]
+	isDeleted := time.Since(time.UnixMilli(known.RanAt)) < cmp.Or(s.term.MinGroupRetention, minGroupRetention)
+	if isDeleted || !known.WorksOnTopic {
 		delete(s.hidden, other.queue)
 		return
 	}

@@ -70,6 +70,43 @@ func TestKeeperLeavesWhatAnotherQueueLacks(t *testing.T) {
 	})
 }
 
+// Backfilled records are old at once. They stay for a group that has paused, also in a partition that it has no offset in yet.
+func TestKeeperLeavesWhatAGroupHasNotRead(t *testing.T) {
+	withFinishedTopic(t, func(r *rig) {
+		in := r.connect()
+		kit.Must(in.Admin().EnsureTopic(r.ctx, "jobs", stream.TopicConfig{Partitions: 2, DeleteFinished: true}))(r)
+		first, second := stream.TopicPartition{Topic: "jobs"}, stream.TopicPartition{Topic: "jobs", Partition: 1}
+		member := kit.Must(in.NewConsumer(r.ctx, stream.ConsumerConfig{Group: "g", Topics: []string{"jobs"}, ManualCommit: true}))(r)
+		r.ok(member.CommitOffsets(r.ctx, stream.Offsets{first: {}}))
+		r.ok(member.Close(r.ctx))
+		backfill := []stream.Record{jobOfDaysAgo("a", 30), jobOfDaysAgo("b", 30)}
+		backfill[1].Partition = second.Partition
+		p := kit.Must(in.NewProducer(r.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()}))(r)
+		kit.Must(p.ProduceAll(r.ctx, backfill, nil))(r)
+		r.open(plain)
+		wantStarts := func(want ...int64) {
+			r.Helper()
+			kit.Advance(2*time.Hour + 5*time.Minute)
+			starts := kit.Must(in.Admin().StartOffsets(r.ctx, first, second))(r)
+			kit.Eq(r, "log starts", []int64{starts[first].Offset, starts[second].Offset}, want)
+		}
+		wantStarts(0, 0)
+		r.ok(in.Admin().SetOffsets(r.ctx, "g", stream.Offsets{second: {Offset: 1}}))
+		wantStarts(0, 1)
+	})
+}
+
+func TestKeeperLeavesWhatAShareGroupHasNotFinished(t *testing.T) {
+	withFinishedTopic(t, func(r *rig) {
+		shared := kit.Must(r.kafka.NewQueue(r.ctx, stream.QueueConfig{Group: "shared", Topics: []string{"jobs"}}))(r)
+		r.produce(jobOfDaysAgo("a", 30), jobOfDaysAgo("b", 30))
+		r.ok(shared.Accept(r.ctx, kit.Must(shared.Receive(r.ctx, 1))(r)...))
+		r.ok(shared.Close(r.ctx))
+		r.open(plain)
+		r.wantRecords(1)
+	})
+}
+
 // Queues that start together delete within minutes, and one that cannot says so as soon. A program may not run for an hour.
 func TestKeeperRetriesSoon(t *testing.T) {
 	withFinishedTopic(t, func(r *rig) {
