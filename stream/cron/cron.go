@@ -57,6 +57,7 @@ func Run(ctx context.Context, client stream.Client, c Config) error {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	logger := loggerOrDefault(c.Logger)
+	new(zoneWarning).check(logger, c.Jobs)
 	wall := clock{wall: c.WallClock}
 	drops := &dropLog{logger: logger}
 	defer drops.flush()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/stream"
 )
 
@@ -43,9 +44,11 @@ import (
 // both readings, what to write instead, and a spelling that keeps the present ticks without a warning. Run and Open warn at each
 // start, and Set warns when a job is new or has changed.
 //
+// "0 3 * * *" ticks at 3:00 UTC, unless the job has a Location. In Vixie cron it ticks at 3:00 in the host's zone. So if the variable TZ
+// names another zone than UTC, Run and Set warn once of such a job. time.Local is an error if Go could not load the zone of TZ.
+//
 // These differences cause no warning:
 //
-//   - "0 3 * * *" ticks at 3:00 UTC, unless the job has a Location. In Vixie cron it ticks at 3:00 in the host's zone.
 //   - Of the ticks while the program is down, the latest one is enqueued at the next start. In Vixie cron they are lost.
 //   - "*/90 * * * *", "0 0 30 2 *" and "@reboot" are errors. In Vixie cron they tick every hour, never, and at the start.
 //
@@ -54,6 +57,9 @@ import (
 // UTC in any zone.
 func Parse(expression string, zone *time.Location) (*Schedule, error) {
 	s, err := parse(strings.Fields(strings.ToLower(expression)))
+	if err == nil && s.interval == 0 {
+		err = client.CheckLocalZone(zone)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: schedule %q: %w", stream.ErrInvalidConfig, expression, err)
 	}

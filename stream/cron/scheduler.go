@@ -54,6 +54,7 @@ type Scheduler struct {
 	clock   clock
 	logger  *slog.Logger
 	drops   dropLog
+	zones   zoneWarning
 	probe   probe
 	grace   client.Grace
 	turns   bound.Turns // at full topics
@@ -115,6 +116,7 @@ func (s *Scheduler) Set(ctx context.Context, jobs ...Job) error {
 	if err := validateJobs(jobs); err != nil {
 		return err
 	}
+	s.zones.check(s.logger, jobs) // also if they are stored already, where no Location and time.UTC look the same
 	ctx = usercode.OrBackground(ctx)
 	var changed []Job
 	err := s.update(ctx, func() error {

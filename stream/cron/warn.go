@@ -4,6 +4,8 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -81,6 +83,38 @@ func warnOfSchedules(logger *slog.Logger, groups []*jobGroup, now int64) {
 				"zone", zoneName(g.first.Location), "reading", d.reading, "advice", d.advice, "to_keep_the_ticks", d.keep)
 		}
 	}
+}
+
+// zoneWarning tells a program once that its jobs do not follow TZ. The zero value has not warned yet.
+type zoneWarning struct{ once sync.Once }
+
+// check warns if TZ names a zone, and some of the valid jobs would tick at other times there but have no Location.
+func (w *zoneWarning) check(logger *slog.Logger, jobs []Job) {
+	zone := client.ZoneOfEnvironment()
+	if zone == "" {
+		return
+	}
+	var inUTC jobGroup
+	for _, job := range jobs {
+		if job.Location == nil && namesHoursOrDays(job.Schedule) {
+			inUTC.add(job)
+		}
+	}
+	if inUTC.count > 0 {
+		w.once.Do(func() {
+			inUTC.warn(logger, "cron: a job without a Location ticks in UTC, and not in the zone of TZ; set its Location to that zone, "+
+				"or to time.UTC", "tz", kafka.Printable(zone))
+		})
+	}
+}
+
+// namesHoursOrDays reports whether a valid schedule sets more than a pace.
+func namesHoursOrDays(schedule string) bool {
+	words := strings.Fields(strings.ToLower(schedule))
+	if len(words) == 1 {
+		words = strings.Fields(shorthands[words[0]])
+	}
+	return words[0] != "@every" && slices.ContainsFunc(words[1:], func(word string) bool { return !isWildcard(word) })
 }
 
 // loggerOrDefault is for the functions whose parameter hides package client.

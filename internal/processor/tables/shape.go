@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/processor/fault"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
@@ -31,6 +32,9 @@ const (
 func (w Window) Validate() error {
 	if err := checkName(form.KindWindow, w.Name); err != nil {
 		return err
+	}
+	if err := client.CheckLocalZone(w.Location); err != nil {
+		return fault.Invalid("%s: %v", describe(form.KindWindow, w.Name), err)
 	}
 	var mistake string
 	switch {
