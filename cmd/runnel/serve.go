@@ -46,6 +46,7 @@ func serveCommand(a *app) *cobra.Command {
 
 The directory is created if it is missing. Other runnel commands work on it meanwhile.
 There are no ACLs: every client that is let in can read, write and delete everything.
+On Linux, only your own user and root are let in, unless you pass --sasl-user or --allow-remote.
 
 --monitor shows the names of topics, groups and queues to every client of its port: TLS and SASL do not apply there.
 --allow-remote permits an address beyond loopback for --listen, --also-listen and --monitor.
@@ -79,7 +80,7 @@ instance has taken over without a handover.
 	flags.StringVar(&f.listen, "listen", "127.0.0.1:9092", "the `host:port` to listen on; port 0 picks a free one")
 	nameFlag(c, &f.wire.Advertise, "advertise", "the `host:port` that clients are told (advertised.listeners)")
 	flags.Func("also-listen", "listen on a further port, as `host:port=advertised:port`; can be repeated", f.addAlsoListen)
-	flags.BoolVar(&f.wire.AllowRemote, "allow-remote", false, "permit an address beyond loopback")
+	flags.BoolVar(&f.wire.AllowRemote, "allow-remote", false, "permit an address beyond loopback, and other users of this machine")
 	nameFlag(c, &f.cert, "tls-cert", "require TLS, with the certificate in this PEM `file`")
 	nameFlag(c, &f.key, "tls-key", "the PEM `file` with the certificate's key")
 	nameFlag(c, &f.user, "sasl-user", "require SASL PLAIN or SCRAM with this `name` and the password in $"+passwordVariable)

@@ -89,6 +89,7 @@ func (r *run) serve(in *Instance) (*wire.Server, error) {
 		}
 	}
 	options := r.config.Server
+	options.AllowRemote = true // the service under test may run as another user, as in a container
 	hidden.Of(&options).Interceptor = interceptor{in}
 	return wire.Serve(r.engine.Engine, ln, &options)
 }

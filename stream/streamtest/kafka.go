@@ -54,6 +54,7 @@ func Kafka(t testing.TB, opts ...Option) *KafkaBroker {
 	s := &kafkaServer{hasPort: ln != nil, options: newConfig(opts).wireOptions()}
 	hooks := new(hooks)
 	hidden.Of(s.options).Interceptor = hooks
+	s.options.AllowRemote = true // the service under test may run as another user, as in a container
 	s.serve(t, eng, ln)
 	m := instanceOf(t, eng).machine
 	m.kafka = s

@@ -45,7 +45,8 @@ type conn struct {
 	port       int32
 	software   string // from ApiVersions, if it is franz-go or Runnel's client on top of it
 
-	advertise string // that of its listener; "": the address at which the connection has arrived
+	advertise  string // that of its listener; "": the address at which the connection has arrived
+	checksUser bool   // see checkUser
 
 	nc     net.Conn
 	hangUp context.CancelFunc // ends ctx, which closes nc
@@ -122,6 +123,11 @@ func (c *conn) catchPanic() {
 
 // open prepares the connection for its first request.
 func (c *conn) open() error {
+	if c.checksUser {
+		if err := checkUser(c.nc); err != nil {
+			return err
+		}
+	}
 	var ok bool
 	if c.host, c.port, ok = splitAddress(cmp.Or(c.advertise, fmt.Sprint(c.nc.LocalAddr()))); !ok {
 		c.host, c.port, _ = splitAddress(memoryAddress)

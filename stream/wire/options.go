@@ -20,8 +20,8 @@ type Options struct {
 	// Advertise is the "host:port" that clients are told to connect to (advertised.listeners). Default: the address at
 	// which the client's connection arrived.
 	Advertise string
-	// AllowRemote permits a TCP listener on an address other than loopback. There are no ACLs: every client that can connect, and
-	// log in if that is required, can read, write and delete everything.
+	// AllowRemote permits a TCP listener on an address other than loopback, and admits the other users of this machine; see Serve. There
+	// are no ACLs: every client that can connect, and log in if that is required, can read, write and delete everything.
 	AllowRemote bool
 	// TLS, if set, makes the server require TLS on every connection.
 	TLS *tls.Config

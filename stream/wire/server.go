@@ -81,6 +81,9 @@ type DialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 // ownership of ln, and closes it if it returns an error. If ln is nil, clients can connect only through Server.Dial. If o is nil,
 // the defaults apply.
 //
+// On Linux, a TCP port admits only processes of the server's user and of root, unless clients have to log in or Options.AllowRemote is
+// set. A refusal is logged. On other systems, and where the kernel does not tell the users of sockets, it admits every local user.
+//
 // If the engine has stream.Remote.Sync, the server disconnects all clients for as long as a standby may have taken over.
 //
 // Errors: stream.ErrInvalidConfig, also for a listener beyond loopback without Options.AllowRemote; stream.ErrClosed;
@@ -159,7 +162,7 @@ func (s *Server) Dial(ctx context.Context, network, address string) (net.Conn, e
 		return nil, err
 	}
 	client, server := newPipe(address)
-	if err := s.start(server, s.o.Advertise); err != nil {
+	if err := s.start(server, s.o.Advertise, false); err != nil {
 		refused := fmt.Errorf("%w: %w", os.NewSyscallError("connect", syscall.ECONNREFUSED), err)
 		return nil, &net.OpError{Op: "dial", Net: network, Addr: client.RemoteAddr(), Err: refused}
 	}
@@ -203,12 +206,13 @@ func (s *Server) stop() error {
 
 // accept accepts connections until the listener is closed. It retries after other errors, such as a lack of file descriptors.
 func (s *Server) accept(ln net.Listener, advertise string) {
+	checksUser := !s.o.admitsAnyUser() && showsUsers(ln)
 	var backoff time.Duration
 	for {
 		nc, err := ln.Accept()
 		if err == nil {
 			backoff = 0
-			if err := s.start(nc, advertise); err != nil {
+			if err := s.start(nc, advertise, checksUser); err != nil {
 				refuse(nc, err)
 			}
 			continue
@@ -260,8 +264,8 @@ func (c *conn) settle() {
 	}
 }
 
-// start serves nc on a new goroutine.
-func (s *Server) start(nc net.Conn, advertise string) error {
+// start serves nc on a new goroutine. With checksUser, it serves only a client that passes checkUser.
+func (s *Server) start(nc net.Conn, advertise string, checksUser bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -277,7 +281,7 @@ func (s *Server) start(nc net.Conn, advertise string) error {
 		return err
 	}
 	s.mu.conns++
-	c := &conn{Server: s, nc: nc, advertise: advertise, witness: s.b.Injection.Witness.Connect()}
+	c := &conn{Server: s, nc: nc, advertise: advertise, checksUser: checksUser, witness: s.b.Injection.Witness.Connect()}
 	c.ctx, c.hangUp = context.WithCancel(s.ctx)
 	c.groups = s.b.Groups().WithContext(c.ctx)
 	c.unusedConn = s.mu.unused.PushBack(unusedConn{time.Now(), c.hangUp})
