@@ -71,6 +71,8 @@ type Options struct {
 	// as the value of the job's record. With Hide, a job's screen leaves out the ids and results of other jobs, and its timeline leaves
 	// out values of 1024 bytes or more. Names, sizes on disk and the errors of jobs are not hidden.
 	//
+	// With Hide, the state of processors is shown only with ShowState, since it may hold what Hide masks in their inputs.
+	//
 	// An entry of a processor's state is passed twice with the Topic _runnel_state.<Name>: as it is stored, and with the application's key
 	// and value and a header runnel.state, which has the Name of its table, window, timer or join. Its Offset and Timestamp may be zero. A
 	// late record or a dead letter is passed with its own Topic, and with that of its origin. A field that the two calls change differently
@@ -84,8 +86,8 @@ type Options struct {
 	SearchBytes int64
 	SearchTime  time.Duration
 
-	// ShowState lets the page of a cluster show the entries, late records and dead letters of all processors whose topics the client may
-	// read. The page of an engine always shows them, as it shows every topic.
+	// ShowState lets the page show the entries, late records and dead letters of all processors whose topics the client may read. The
+	// page of an engine without Hide always shows them, as it shows every topic. With both options, Hide has to mask the state too.
 	ShowState bool
 }
 

@@ -73,7 +73,7 @@ func showsASlowState(s *scene) {
 	s.count("ann", "1234")
 	held, release := context.WithCancel(s.t.Context())
 	defer release()
-	s.serve(&Options{Hide: func(*stream.Record) { <-held.Done() }})
+	s.serve(&Options{ShowState: true, Hide: func(*stream.Record) { <-held.Done() }})
 	s.follow("h2 a", "meter")
 	s.click("#collections a", "totals")
 	s.see("#entries [role=status]", "Reading the state")

@@ -113,7 +113,7 @@ func TestShardsWithTheSameKeys(t *testing.T) {
 		for i := range shards * keys {
 			want = append(want, fmt.Sprint(i))
 		}
-		for _, options := range []*web.Options{nil, {Hide: func(*stream.Record) {}}} {
+		for _, options := range []*web.Options{nil, {ShowState: true, Hide: func(*stream.Record) {}}} {
 			h := localPage(eng, options)
 			kit.Eq(t, "values", collect(t, h, "?processor=meter&table=totals", excerpts), want)
 			shows(t, read(t, h, "?processor=meter&key=k001"), "k001 shard 0 3", "k001 shard 2 5")

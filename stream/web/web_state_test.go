@@ -174,7 +174,7 @@ func TestStatePages(t *testing.T) {
 			large.Put(tx, odd, strings.Repeat("<evil>\u202e ", 100_000))
 			large.Put(tx, "", odd)
 		})
-		for _, o := range []*web.Options{nil, {Hide: func(*stream.Record) {}}} {
+		for _, o := range []*web.Options{nil, {ShowState: true, Hide: func(*stream.Record) {}}} {
 			h := localPage(eng, o)
 			more := find(regexp.MustCompile(`href="([^"]*)">More of`), get(t, h, "?processor=shop&key=ann"))
 			kit.Eq(t, "collections with more", len(more), 2)
@@ -273,7 +273,7 @@ func TestStateIsHidden(t *testing.T) {
 			streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 				sell(t, eng, sale{"secret", "secret", 7200}, sale{"secret", "tea", 1}, sale{"secret", "bad", 7200})
 				p, _ := runShop(t, eng)
-				h := localPage(eng, &web.Options{Hide: hide})
+				h := localPage(eng, &web.Options{ShowState: true, Hide: hide})
 				for address, w := range crawl(t, h) {
 					if body := w.Body.String(); strings.Contains(body, "secret") || strings.Contains(body, "73 65 63 72") {
 						t.Errorf("%s shows the secret", address)
@@ -297,12 +297,41 @@ func TestStateIsHidden(t *testing.T) {
 	}
 }
 
+// A hook that knows only a processor's input does not give away what the state has kept of it, on any screen or in any search.
+func TestHideHidesStateUnlessShowState(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		sell(t, eng, sale{"secret", "secret", 7200}, sale{"secret", "tea", 1}, sale{"secret", "bad", 7200})
+		runShop(t, eng)
+		options := web.Options{Hide: func(r *stream.Record) {
+			if r.Topic == "sales" {
+				r.Key, r.Value = nil, nil
+			}
+		}}
+		h := localPage(eng, &options)
+		for address, w := range crawl(t, h) {
+			if body := w.Body.String(); strings.Contains(body, "secret") || strings.Contains(body, "73 65 63 72") {
+				t.Errorf("%s shows the secret", address)
+			}
+		}
+		inTopic := "?topic=" + shopState + "&search=records"
+		for _, search := range []string{"?find=", inTopic + "&key=", inTopic + "&text="} {
+			if strings.ReplaceAll(get(t, h, search+"secret"), "secret", "sesame") != get(t, h, search+"sesame") {
+				t.Errorf("%s tells a right guess from a wrong one", search)
+			}
+		}
+		shows(t, read(t, h, "?processor=shop"), "ShowState")
+
+		options.ShowState = true
+		shows(t, read(t, localPage(eng, &options), "?processor=shop&table=totals"), "secret")
+	})
+}
+
 // A hook can hide one table by its name.
 func TestStateHidesOneTable(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		sell(t, eng, sale{"ann", "tea", 7200})
 		runShop(t, eng)
-		h := localPage(eng, &web.Options{Hide: func(r *stream.Record) {
+		h := localPage(eng, &web.Options{ShowState: true, Hide: func(r *stream.Record) {
 			if slices.ContainsFunc(r.Headers, func(h stream.Header) bool { return h.Key == "runnel.state" && string(h.Value) == "totals" }) {
 				r.Value = []byte("xxx")
 			}

@@ -2,6 +2,7 @@ package pages
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -36,6 +37,18 @@ func (h hook) withProcessors() hook {
 		r.Key = stricter(stored.Key, r.Key, known.Key, []byte(hiddenText), bytes.Equal)
 		r.Value = stricter(stored.Value, r.Value, known.Value, []byte(hiddenText), bytes.Equal)
 		r.Headers = stricter(stored.Headers, r.Headers, known.Headers, nil, areSameHeaders)
+	}
+}
+
+// withoutState returns a hook that also hides the key and the value of all records that hold state: those of a state topic, and the dead
+// letters of windows and timers. The screens of topics would show them otherwise.
+func (h hook) withoutState() hook {
+	return func(r *stream.Record) {
+		holdsState := strings.HasPrefix(cmp.Or(originOf(r), r.Topic), kafka.StateTopicPrefix)
+		h(r)
+		if holdsState {
+			r.Key, r.Value = []byte(hiddenText), []byte(hiddenText)
+		}
 	}
 }
 

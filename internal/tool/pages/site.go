@@ -55,6 +55,9 @@ func New(c Config) *Site {
 	c.Search.setDefaults()
 	if c.Hide != nil {
 		c.Hide = hook(c.Hide).withProcessors()
+		if !c.ShowState {
+			c.Hide = hook(c.Hide).withoutState()
+		}
 	}
 	s := &Site{config: c, searches: make(chan struct{}, maxSearches)}
 	s.invalidOrigin = s.trustOrigins(c.TrustedOrigins)

@@ -23,10 +23,14 @@ const (
 	entriesOfKey = 10
 )
 
-const stateIsOff = "the page of a cluster shows the keys and values of a processor only with Options.ShowState or --show-state"
+const stateIsOff = "on a cluster, and with Options.Hide, the page shows the keys and values of a processor only with Options.ShowState " +
+	"or --show-state"
 
-// showsState reports whether visitors may see entries, late records and dead letters. On an engine they see all topics anyway.
-func (v *visit) showsState() bool { return !v.isCluster() || v.site.config.ShowState }
+// showsState reports whether visitors may see entries, late records and dead letters. On an engine they see all topics anyway, unless a
+// hook hides some: what it masks in an input, a processor may have kept in its state.
+func (v *visit) showsState() bool {
+	return v.site.config.ShowState || (!v.isCluster() && v.site.config.Hide == nil)
+}
 
 // sendCollections sends the list of collections. If that needs a large load, it only offers it.
 func (v *visit) sendCollections(p ops.ProcessorSummary) {
