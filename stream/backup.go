@@ -59,6 +59,8 @@ const defaultBackupRate = 128 << 20
 // directory. An engine from OpenMemory or streamtest writes to the disk. Concurrent calls run one at a time, and Close cancels
 // them.
 //
+// If dir exists, it keeps its mode. If it is shared with a group that cannot read the backup, a warning is logged.
+//
 // A backup leaves out quarantine/, directories that belong to no topic, and files that Runnel did not write. Owners and access
 // control lists are not copied. A backup on the engine's file system leaves twice Options.MinFree free for appends. Retention,
 // compaction and deletions may wait until the backup is done. After the source has crashed, been restored or been moved, the next

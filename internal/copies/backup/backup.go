@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -38,6 +39,8 @@ type job struct {
 	src     Source
 	dst     destination
 	info    Info
+
+	isDirNew bool // this job has made the destination
 
 	logs   map[meta.PartitionID]*capturedLog
 	pinned int // files so far
@@ -83,6 +86,8 @@ func (j *job) run() (err error) {
 	}
 	_, runnel = datadir.SplitJournal(runnel) // the copy has all bytes in their own files
 
+	_, err = j.dst.FS.Stat(to)
+	j.isDirNew = errors.Is(err, fs.ErrNotExist)
 	lock, err := j.dst.lock(runnel, !j.options.Restore)
 	if err != nil {
 		return err
@@ -102,7 +107,9 @@ func (j *job) run() (err error) {
 // stage fills the staging directory durably, and verifies it. runnel is the text of RUNNEL.
 func (j *job) stage(runnel string) error {
 	privacy := j.privacyOf(j.src.Dir.Path)
-	_ = vfs.Restrict(j.dst.FS, j.dst.Path, privacy) // a volume may belong to root, but each part in it is restricted too
+	if j.isDirNew { // other programs may depend on the mode of a directory that exists, and each part in it is restricted too
+		j.restrict(j.dst.Path, privacy)
+	}
 	if err := j.dst.prepare(); err != nil {
 		return err
 	}
@@ -131,6 +138,7 @@ func (j *job) stage(runnel string) error {
 	}
 	j.restrict(j.dst.InStaging(datadir.FileRunnel), privacy)
 	j.restrict(j.dst.Join(datadir.FileLock), privacy)
+	j.warnOfLockedOutGroup()
 
 	return j.verify(staged)
 }
@@ -209,5 +217,15 @@ func (j *job) restrict(name string, p vfs.Privacy) {
 	if err != nil && !j.warnedOfPermissions {
 		j.warnedOfPermissions = true
 		j.src.Logger.Warn("cannot make the backup as private as its source", "dir", j.dst.Path, "error", err)
+	}
+}
+
+// warnOfLockedOutGroup warns if the destination is shared with a group, as with an agent that uploads it, and that group cannot read the
+// staged copy.
+func (j *job) warnOfLockedOutGroup() {
+	parts := []string{j.dst.InStaging(datadir.FileRunnel), j.dst.InStaging(datadir.Meta), j.dst.InStaging(datadir.Topics)}
+	if !j.isDirNew && vfs.LocksOutGroup(j.dst.FS, j.dst.Path, parts...) {
+		j.src.Logger.Warn("the directory's group cannot read the copy, which is as private as its source; to let it, give the source "+
+			"that group and its right to read, and set the directory's setgid bit", "dir", j.dst.Path, "source", j.src.Dir.Path)
 	}
 }

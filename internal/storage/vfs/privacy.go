@@ -70,6 +70,24 @@ func privacyOf(info fs.FileInfo) (p Privacy) {
 	return p
 }
 
+// LocksOutGroup reports whether dir is shared with its group, and that group cannot read one of the named files or directories. A
+// directory is shared if its group may read it, and either other users may not or it has the setgid bit.
+func LocksOutGroup(fsys FS, dir string, names ...string) bool {
+	if !hasPermissions(fsys) {
+		return false
+	}
+	info, err := os.Stat(dir)
+	if err != nil {
+		return false
+	}
+	denied := privacyOf(info).denied
+	if denied&groupBits != 0 || (denied == 0 && info.Mode()&fs.ModeSetgid == 0) {
+		return false
+	}
+	p := PrivacyOf(fsys, names...)
+	return p.denied&groupBits != 0 || (p.denied == otherBits && p.group != groupOf(info))
+}
+
 // Restrict takes permissions from a file or a directory until it is as private as p. It never adds any. It
 // fails for another user's file, and on a file system without permissions.
 func Restrict(fsys FS, name string, p Privacy) error {

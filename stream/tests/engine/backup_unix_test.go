@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -72,14 +73,49 @@ func TestBackupStaysPrivate(t *testing.T) {
 		wantOwnerOnly(t, dir+"/meta")
 	})
 	if os.Chown("data", -1, os.Getgid()+1) == nil { // the copy's group is another one
-		copies(func(dir string) { wantMode(t, dir, 0o700) })
+		copies(func(dir string) { wantMode(t, dir+"/topics", 0o700) })
 	}
 	chmodAll(t, "data", 0o700)
-	copies(func(dir string) { wantOwnerOnly(t, dir) })
+	copies(func(dir string) { wantModesUnder(t, dir, 0o700, 0o600) })
 
 	kit.Check(t, eng.Backup(t.Context(), "linked"))
 	wantMode(t, "linked", 0o700)
 	wantMode(t, "data"+segmentZero+".index", 0o640)
+}
+
+// A directory that exists keeps its mode, whatever that is. What the backup creates in it is as private as the source, and a group
+// that is locked out by that is worth a warning. (H7)
+func TestBackupLeavesItsDirectoryAlone(t *testing.T) {
+	const ofAgent = fs.ModeSetgid | 0o770
+	for name, test := range map[string]struct {
+		source, mode  fs.FileMode
+		hasOtherGroup bool
+		inside        fs.FileMode
+		warnings      int
+	}{
+		"an agent in the source's group":  {source: 0o750, mode: ofAgent, inside: 0o750},
+		"an agent in another group":       {source: 0o750, mode: ofAgent, hasOtherGroup: true, inside: 0o700, warnings: 1},
+		"the same without setgid":         {source: 0o750, mode: 0o770, hasOtherGroup: true, inside: 0o750, warnings: 1},
+		"an agent, and a private source":  {source: 0o700, mode: ofAgent, inside: 0o700, warnings: 1},
+		"a volume that all users can use": {source: 0o700, mode: 0o777, inside: 0o700},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inOpenDirectory(t)
+			var log kit.Log
+			eng := backupSource(t, "data", stream.Options{Logger: log.Logger()})
+			kit.Check(t, errors.Join(os.Chmod("data", test.source), os.Mkdir("backup", 0o700)))
+			if test.hasOtherGroup && (runtime.GOOS != "linux" || os.Chown("backup", -1, os.Getgid()+1) != nil) {
+				t.Skip("needs root, and the groups that Linux gives to new files")
+			}
+			kit.Check(t, os.Chmod("backup", test.mode))
+			kit.Check(t, eng.Backup(t.Context(), "backup"))
+			kit.Eq(t, "mode", kit.Must(os.Stat("backup"))(t).Mode(), fs.ModeDir|test.mode)
+			wantMode(t, "backup/topics", test.inside)
+			wantMode(t, "backup/meta", test.inside)
+			kit.Check(t, eng.Close())
+			kit.Eq(t, "warnings in "+log.String(), log.Count("group cannot read"), test.warnings)
+		})
+	}
 }
 
 // The copies that an engine makes of its own records are as private as those: by compaction, of a file with a second
