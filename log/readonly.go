@@ -235,8 +235,23 @@ func (l *Log) swaps(c *contents, infos []vfs.Info) error {
 
 // ReadProducers returns the producer states of a read-only log, which Producers cannot. Each call reads the newest producer snapshot
 // and the batches after it. Like recovery, it skips damaged batches.
-func (l *Log) ReadProducers() ([]ProducerState, error) {
-	end := l.end.Load()
+func (l *Log) ReadProducers() ([]ProducerState, error) { return l.readProducers(l.end.Load()) }
+
+// ReadStableOffset returns the last stable offset of a read-only log beside a writer, where LastStableOffset is out of date. It costs as
+// much as ReadProducers.
+func (l *Log) ReadStableOffset() (int64, error) {
+	stable := l.end.Load()
+	states, err := l.readProducers(stable)
+	for _, s := range states {
+		if s.TxnStart >= 0 {
+			stable = min(stable, s.TxnStart)
+		}
+	}
+	return max(stable, l.start.Load()), err
+}
+
+// readProducers returns the producer states at the offset end.
+func (l *Log) readProducers(end int64) ([]ProducerState, error) {
 	ps, from, err := l.newestSnapshot(end)
 	if err != nil {
 		return nil, err

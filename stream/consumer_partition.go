@@ -428,6 +428,30 @@ func (c *consumer) visibleEndOf(handle *broker.LogHandle) int64 {
 	return end
 }
 
+// endToStartAt returns the position of a consumer that starts at the end, or seeks there. It is never inside an open transaction if the
+// consumer reads only committed records. Beside a writer, that takes a read of the log, which visibleEndOf avoids.
+func (c *consumer) endToStartAt(p *broker.Partition) (assignedEnd, error) {
+	handle, err := p.Log()
+	if err != nil {
+		return assignedEnd{}, err
+	}
+	end := c.visibleEndOf(handle)
+	if c.readsMarkers {
+		stable, err := handle.FindStableOffset()
+		if err != nil {
+			return assignedEnd{}, err
+		}
+		end = min(end, stable)
+	}
+	return assignedEnd{handle, end}, nil
+}
+
+// offsetOfEnd returns the offset of endToStartAt.
+func (c *consumer) offsetOfEnd(p *broker.Partition) (int64, error) {
+	end, err := c.endToStartAt(p)
+	return end.offset, err
+}
+
 // readLimit returns the offset at which a poll stops reading. A consumer that readsMarkers finds the open transactions itself.
 func (c *consumer) readLimit(handle *broker.LogHandle) int64 {
 	if c.readsMarkers {

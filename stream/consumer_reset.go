@@ -75,10 +75,7 @@ func (c *consumer) markSubscribedEnds(earlier []string) {
 		}
 		s.topics[topic] = true
 		for _, p := range topic.UsedPartitions() {
-			s.ends[p] = assignedEnd{}
-			if handle, err := p.Log(); err == nil {
-				s.ends[p] = assignedEnd{handle, c.visibleEndOf(handle)}
-			}
+			s.ends[p], _ = c.endToStartAt(p) // after an error the end is unknown
 		}
 	}
 }
@@ -97,8 +94,8 @@ func (c *consumer) markAssignedEnd(pc *partitionConsumer) {
 		pc.assignedEnd = end
 	} else if end, ok := c.mu.subscribedEnds.take(pc.p); ok {
 		pc.assignedEnd = end
-	} else if handle, err := pc.p.Log(); err == nil {
-		pc.assignedEnd = assignedEnd{handle, c.visibleEndOf(handle)}
+	} else if end, err := c.endToStartAt(pc.p); err == nil {
+		pc.assignedEnd = end
 	}
 }
 
@@ -257,7 +254,7 @@ func (c *consumer) resetPosition(pc *partitionConsumer, cause error) error {
 	case ResetEarliest:
 		offset, _, _, err = pc.p.Bounds()
 	default:
-		offset, err = c.visibleEnd(pc.p)
+		offset, err = c.offsetOfEnd(pc.p)
 	}
 	if err == nil {
 		pc.moveTo(offset, -1)

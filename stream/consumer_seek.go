@@ -61,7 +61,7 @@ func (c *consumer) SeekToStart(tps ...TopicPartition) error {
 }
 
 func (c *consumer) SeekToEnd(tps ...TopicPartition) error {
-	return c.seekAll(tps, c.visibleEnd)
+	return c.seekAll(tps, c.offsetOfEnd)
 }
 
 func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPartition) error {
@@ -74,7 +74,7 @@ func (c *consumer) SeekToTime(ctx context.Context, at time.Time, tps ...TopicPar
 		if err != nil || ok {
 			return f.Offset, err
 		}
-		return c.visibleEnd(p)
+		return c.offsetOfEnd(p)
 	})
 }
 

@@ -34,8 +34,7 @@ type Options struct {
 	//
 	// If another engine already has the directory open, topics show their default settings and only the partitions that have
 	// records. Calls that need the metadata, such as reading committed offsets, then return ErrLocked. A consumer finds out by
-	// itself which transactions have committed, but its Lag counts all records, and it takes the log end for the end. So if it
-	// starts or seeks there, it gets only the later records of a transaction that is open.
+	// itself which transactions have committed, but its Lag counts all records.
 	//
 	// A consumer skips a transaction that a crash has left open, as the next writer would abort it. If a Kafka client commits that
 	// transaction after all, a poll returns a PartitionError with ErrLocked.

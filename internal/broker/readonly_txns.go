@@ -40,6 +40,15 @@ func (b *Broker) CheckUnchanged() error {
 	return err
 }
 
+// FindStableOffset is like LastStableOffset, but is also right in a read-only broker beside a writer. There it reads the end of the log.
+func (f *LogHandle) FindStableOffset() (int64, error) {
+	if f.p.b.CheckUnchanged() == nil {
+		return f.LastStableOffset(), nil
+	}
+	stable, err := f.l.ReadStableOffset()
+	return stable, f.ReadError(err)
+}
+
 // txnPart is a transaction's part in one partition.
 type txnPart struct {
 	producer  txn.Producer

@@ -59,8 +59,8 @@ type topicReader struct {
 	sent     int64
 	failed   failures
 	noted    map[string]bool // Last reads some offsets twice
-	// held has the lowest offset at which a scan has met an open transaction. That happens only beside a program without a socket,
-	// where the last stable offset is unknown.
+	// held has the lowest offset at which a scan has met a transaction that seems open. That happens only beside a program without a socket,
+	// if a marker is lost or is compacted away during the scan.
 	held map[stream.TopicPartition]int64
 }
 
@@ -205,7 +205,11 @@ func (r *topicReader) spanOf(p *broker.Partition, committed int64) (span, error)
 		s.from, err = resolveOffset(p, stream.ToTime(time.UnixMilli(*r.req.Since)))
 	}
 	if r.req.Committed {
-		if s.to = min(visibleEnd, l.LastStableOffset()); s.to < visibleEnd {
+		stable, err := l.FindStableOffset()
+		if err != nil {
+			return s, err
+		}
+		if s.to = min(visibleEnd, stable); s.to < visibleEnd {
 			r.noteHeld(s.tp, s.to)
 		}
 	}

@@ -197,6 +197,36 @@ func startFollower(t *testing.T, e *stream.Engine, partition *int32) (wait func(
 	}
 }
 
+// A follower that starts at the end of another process's directory gets all of a transaction that is open then.
+func TestFollowBesideAnOpenTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, ctx := t.TempDir(), t.Context()
+		writer := kit.Must(stream.Open(dir, nil))(t)
+		defer writer.Close()
+		streamtest.Produce(t, writer, "t", "earlier")
+		tx := kit.Must(kit.Must(writer.NewProducer(ctx, stream.ProducerConfig{TransactionalID: "x"}))(t).Begin(ctx))(t)
+		kit.Must(tx.ProduceSync(ctx, &stream.Record{Topic: "t"}))(t)
+		reader := kit.Must(stream.Open(dir, &stream.Options{ReadOnly: true}))(t)
+		defer reader.Close()
+		time.AfterFunc(time.Second, func() {
+			_, err := tx.ProduceSync(ctx, &stream.Record{Topic: "t"})
+			if err := errors.Join(err, tx.Commit(ctx)); err != nil {
+				t.Error(err)
+			}
+		})
+
+		req := ConsumeRequest{Topic: "t", Committed: true, Last: new(int64(0)), Follow: true, Idle: 5 * time.Second}
+		var offsets []int64
+		kit.Check(t, Consume.Run(ctx, &Target{client: reader, observer: new(noteList)}, req, func(rs []Record) error {
+			for _, r := range rs {
+				offsets = append(offsets, r.Offset)
+			}
+			return nil
+		}))
+		kit.Eq(t, "offsets", offsets, []int64{1, 2})
+	})
+}
+
 // Records that wait for their sync are left for Follow, and are not taken for those of an open transaction.
 func TestConsumeBehindASync(t *testing.T) {
 	for _, test := range []struct {

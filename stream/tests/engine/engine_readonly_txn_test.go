@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,5 +74,48 @@ func TestReadOnlyPassesWhatACrashLeftOpen(t *testing.T) {
 		defer restarted.Close()
 		rig.Fill(t, restarted, a, 2, 4)
 		kit.Eq(t, "records after the restart", readOn(t, c), rig.Numbers(2, 4))
+	})
+}
+
+// A reader that starts at the end beside a writer gets all of a transaction that is open then, and nothing that is earlier.
+func TestReadOnlyStartsBeforeAnOpenTransaction(t *testing.T) {
+	a := rig.TP("a", 0)
+	assigned := func(t *testing.T, eng *stream.Engine, reset stream.Reset) stream.Consumer {
+		c := rig.NewConsumer(t, eng, stream.ConsumerConfig{Reset: reset})
+		kit.Check(t, c.Assign(a))
+		return c
+	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		eng := kit.Must(stream.Open(dir, nil))(t)
+		rig.Create(t, eng, "a", 1)
+		rig.Fill(t, eng, a, 0, 2)
+		kit.Check(t, eng.Close())
+		beforeWriter := openReadOnly(t, dir)
+		eng = kit.Must(stream.Open(dir, nil))(t)
+		defer eng.Close()
+		producer := rig.TxnProducer(t, eng, "x")
+		tx := rig.Begin(t, producer)
+		rig.Put(t, tx, a, "earlier")
+		kit.Check(t, tx.Commit(t.Context()))
+		tx = rig.Begin(t, producer)
+		rig.Put(t, tx, a, "debit")
+
+		var consumers []stream.Consumer
+		for _, reader := range []*stream.Engine{beforeWriter, openReadOnly(t, dir)} {
+			subscribed := rig.NewConsumer(t, reader, stream.ConsumerConfig{Topics: []string{"a"}})
+			toEnd, toTime := assigned(t, reader, stream.ResetEarliest), assigned(t, reader, stream.ResetEarliest)
+			kit.Check(t, toEnd.SeekToEnd())
+			kit.Check(t, toTime.SeekToTime(t.Context(), time.Now().Add(time.Hour)))
+			consumers = append(consumers, subscribed, assigned(t, reader, stream.ResetLatest), toEnd, toTime)
+		}
+		uncommitted := rig.NewConsumer(t, beforeWriter, stream.ConsumerConfig{Topics: []string{"a"}, Isolation: stream.ReadUncommitted})
+
+		rig.Put(t, tx, a, "credit")
+		kit.Check(t, tx.Commit(t.Context()))
+		for i, c := range consumers {
+			kit.Eq(t, fmt.Sprint("records of consumer ", i), readOn(t, c), []string{"debit", "credit"})
+		}
+		kit.Eq(t, "records with ReadUncommitted", readOn(t, uncommitted), []string{"credit"})
 	})
 }
