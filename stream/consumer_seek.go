@@ -25,9 +25,17 @@ func (c *consumer) Seek(tp TopicPartition, offset int64) error {
 	if c.c.Borrow {
 		pc.retainCursor() // TypedConsumer.Poll seeks before its caller has seen the records
 	}
-	pc.seek(offset)
+	c.seek(pc, offset)
 	c.waiter.Wake()
 	return nil
+}
+
+// seek moves a partition to a position that the application has chosen; c.mu is held.
+func (c *consumer) seek(pc *partitionConsumer, offset int64) {
+	if offset > pc.next { // a group without an offset will never commit the records that it skips
+		pc.p.NoteStart(c.c.Group, offset)
+	}
+	pc.seek(offset)
 }
 
 // seekAll moves each selected partition to the offset that fn returns. If fn fails, none moves.
@@ -47,7 +55,7 @@ func (c *consumer) seekAll(tps []TopicPartition, fn func(p *broker.Partition) (i
 		}
 	}
 	for i, pc := range ts {
-		pc.seek(to[i])
+		c.seek(pc, to[i])
 	}
 	c.waiter.Wake()
 	return nil

@@ -3,8 +3,11 @@ package broker
 import (
 	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/runnelmq/runnel/group"
 )
 
 // This file says where the backlog begins for a group that has no offset in a partition, or one before the log start. Such a group may have
@@ -28,6 +31,7 @@ type groupStart struct {
 	// or before joinedAt and were committed by all other groups.
 	unneeded int64
 	lookedUp time.Time // when a member last looked for the offset
+	hasBegun bool      // a member has been seen to start since then
 }
 
 // of returns a group's start, which is at the log's end if it is new. mu is held.
@@ -63,6 +67,13 @@ func (s *groupStarts) slowest(groups map[string]bool, committed, end int64) Back
 	return slowest
 }
 
+// beginAt notes that a member starts at a position. mu is held.
+func (s *groupStart) beginAt(position int64) {
+	s.joinedAt = max(s.joinedAt, position)
+	s.unneeded = max(s.unneeded, position)
+	s.hasBegun = true
+}
+
 // NoteStart says that a consumer in this process starts at a position, in place of an offset of its group. group may be "".
 func (p *Partition) NoteStart(group string, position int64) {
 	f := p.handle.Load()
@@ -71,21 +82,52 @@ func (p *Partition) NoteStart(group string, position int64) {
 	}
 	p.starts.mu.Lock()
 	start := p.starts.of(group, f.EndOffset())
-	start.joinedAt = max(start.joinedAt, position)
-	start.unneeded = max(start.unneeded, position)
+	start.beginAt(min(position, f.EndOffset()))
 	start.lookedUp = time.Now()
 	p.starts.mu.Unlock()
 	p.noteRoom()
 }
 
-// NoteOffsetAsked says that a Kafka client has asked for a group's offset. The protocol does not show where it starts without one. So it
-// counts as starting at any end that a client asks for about now; see NoteEndAsked.
+// NoteFirstFetch says that a Kafka client begins to read the bounded partition at an offset. A fetch names no group, so it counts as the
+// start of each group that has a member with this client id and is about to start. The caller holds no lock.
+//
+// Clients may share an id. Of several that begin at about the same time the latest offset counts, because a start that is too late lets
+// in one more bound of records, while one that is too early keeps the partition full for good.
+func (p *Partition) NoteFirstFetch(clientID string, offset int64) {
+	f := p.handle.Load()
+	groups, err := p.t.subscribers()
+	if f == nil || err != nil {
+		return
+	}
+	for _, name := range groups {
+		o, hasOffset, _ := p.b.Offsets.CommittedOffset(name, p)
+		if (hasOffset && o.Offset >= f.l.StartOffset()) || !p.b.hasKafkaMember(name, clientID) {
+			continue
+		}
+		p.starts.mu.Lock()
+		if start := p.starts.of(name, f.EndOffset()); !start.hasBegun || time.Since(start.lookedUp) <= startLookupTime {
+			start.beginAt(offset)
+		}
+		p.starts.mu.Unlock()
+		p.noteRoom()
+	}
+}
+
+// hasKafkaMember reports whether a Kafka client with this id is a member of the group.
+func (b *Broker) hasKafkaMember(name, clientID string) bool {
+	described, _ := b.groups.Describe(name) // it has no members after an error
+	return slices.ContainsFunc(described.Members, func(m group.MemberDescription) bool { return !m.Local && m.ClientID == clientID })
+}
+
+// NoteOffsetAsked says that a Kafka client has asked for a group's offset. Without one, the group counts as having joined at any end that
+// a client asks for about now; see NoteEndAsked. Only NoteFirstFetch shows that it has really started there.
 func (p *Partition) NoteOffsetAsked(group string) {
 	p.starts.mu.Lock()
 	defer p.starts.mu.Unlock()
 	if start := p.starts.byGroup[group]; start != nil { // otherwise the next measurement finds the group
 		start.joinedAt = max(start.joinedAt, p.starts.askedEnd)
 		start.lookedUp = time.Now()
+		start.hasBegun = false
 		p.noteRoom()
 	}
 }

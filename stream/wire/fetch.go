@@ -30,6 +30,8 @@ type fetcher struct {
 	leased   int               // bytes of its buffers
 	vector   net.Buffers
 	failed   bool // the last response had errors and no records
+	// offered has, for the partitions of bounded topics, the offset up to which the last fetch could return records.
+	offered map[*broker.Partition]int64
 }
 
 // fetchLease is the buffer for one partition's records.
@@ -53,10 +55,12 @@ func (c *conn) fetch(h header, body []byte) error {
 	f.req.UnknownTags = kmsg.Tags{}
 	isReady := c.fetchReady()
 	c.witnessFetch()
+	c.reportStarts()
 	if !isReady && f.req.MaxWaitMillis > 0 {
 		c.freeFrame()
 		c.longPoll(min(time.Duration(f.req.MaxWaitMillis)*time.Millisecond, c.o.IdleTimeout))
 	}
+	f.noteOffered()
 	if c.interest(keyFetch) != c.interestAtStart { // a test has set a fault meanwhile, and the next fetch has to meet it
 		f.withholdRecords()
 	}
@@ -65,6 +69,36 @@ func (c *conn) fetch(h header, body []byte) error {
 	c.paceFailures(size)
 	return c.writeFetch(h, c.throttle(&c.fetchQuota, size))
 }
+
+// reportStarts tells the bounded partitions where the client begins to read, so that earlier records are no backlog of its group. A client
+// begins with the connection's first fetch of a partition, and whenever it has skipped records that it was never offered.
+func (c *conn) reportStarts() {
+	f := &c.fetcher
+	for i := range f.parts {
+		p := &f.parts[i]
+		if !p.isBounded() {
+			continue
+		}
+		if offered, ok := f.offered[p.p]; !ok || p.offset > offered {
+			p.p.NoteFirstFetch(c.memberName(), p.offset)
+		}
+	}
+}
+
+// noteOffered updates f.offered after the wait for records.
+func (f *fetcher) noteOffered() {
+	for i := range f.parts {
+		if p := &f.parts[i]; p.isBounded() {
+			if f.offered == nil {
+				f.offered = map[*broker.Partition]int64{}
+			}
+			f.offered[p.p] = max(p.limit, p.offset)
+		}
+	}
+}
+
+// isBounded reports whether the partition can be read, and its topic has a bound.
+func (p *fetchPartition) isBounded() bool { return p.err == nil && p.p.Topic().MaxBacklogBytes() > 0 }
 
 // withholdRecords makes the current fetch return no records.
 func (f *fetcher) withholdRecords() {

@@ -75,11 +75,44 @@ func TestGroupThatReplacesAnother(t *testing.T) {
 	})
 }
 
-// The engine knows where its own consumer starts, also if no group has an offset.
+// The records before a group's start do not count even if no group has an offset, and those after it do (C8).
 func TestOnlyGroupJoinsAtTheEnd(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
 		r.takes(lines0, 4)
-		r.joinAtEnd(r.eng, "new")
+		for range 2 { // its next run skips what the first has not committed
+			c := r.joinAtEnd(r.client(), "new")
+			r.takes(lines0, 4)
+			kit.Must(c.Poll(r.ctx, 10))(t)
+			kit.Advance(untilBoundsAreKnown)
+			kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "new")
+			r.ok(c.Close(r.ctx))
+		}
+	})
+}
+
+// A member that starts at the oldest record keeps its backlog, whatever other clients read.
+func TestOnlyGroupStartsAtTheOldest(t *testing.T) {
+	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
+		r.takes(lines0, 4)
+		config := stream.ConsumerConfig{Group: "new", Topics: []string{"lines"}, Reset: stream.ResetEarliest, ManualCommit: true}
+		c := rig.NewConsumer(t, r.client(), config)
+		for len(kit.Must(c.Poll(r.ctx, 10))(t)) == 0 {
+		}
+		kit.Advance(time.Minute)
+		r.joinAtEnd(r.client(), "")
+		kit.Eq(t, "slowest reader", r.takes(lines0, 0).Reader, "new")
+	})
+}
+
+// A seek before the first poll is a start too (C8).
+func TestOnlyGroupSeeksToTheEnd(t *testing.T) {
+	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
+		r.takes(lines0, 4)
+		config := stream.ConsumerConfig{Group: "new", Topics: []string{"lines"}, Reset: stream.ResetEarliest, ManualCommit: true}
+		c := rig.NewConsumer(t, r.eng, config)
+		r.ok(c.SeekToEnd())
+		kit.Must(c.Poll(r.ctx, 10))(t)
+		kit.Advance(untilBoundsAreKnown)
 		r.takes(lines0, 4)
 	})
 }

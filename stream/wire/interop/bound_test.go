@@ -272,3 +272,16 @@ func TestKafkaGroupJoinsAtTheEnd(t *testing.T) {
 	p := kit.Must(b.eng.NewProducer(b.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), FailWhenFull: true}))(t)
 	kit.Must(p.ProduceSync(b.ctx, &stream.Record{Topic: "t"}))(t)
 }
+
+// So must the bound of a topic that has no other group.
+func TestOnlyKafkaGroupStartsAtTheEnd(t *testing.T) {
+	skipWithoutClients(t)
+	b := newBoundedBroker(t, 0, 2000, "t")
+	b.fill()
+	newKgo(b.run, kgo.ConsumerGroup("new"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	p := kit.Must(b.eng.NewProducer(b.ctx, stream.ProducerConfig{Partitioner: stream.ManualPartitioner(), FailWhenFull: true}))(t)
+	eventually(b.run, "a record is accepted", true, func() bool {
+		_, err := p.ProduceSync(b.ctx, &stream.Record{Topic: "t"})
+		return err == nil
+	})
+}
