@@ -44,6 +44,9 @@ type AppendOptions struct {
 func (l *Log) AppendWith(b batch.Batch, o AppendOptions) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.hasOpenFile() || l.full(l.segments.Load().active, b) {
+		defer l.awaitWritersTurn()()
+	}
 	if err := l.writable(); err != nil {
 		return Appended{}, err
 	}

@@ -143,6 +143,9 @@
 // while it waits for its turn to sync, so the leader of a group commit takes no lock during its own turn. Readers take
 // a lock only to open a sealed segment, to rebuild an index, and to refresh a read-only log.
 //
+// Calls that open files take turns (fileTurns). A reader's or a writer's turn comes before Log.mu, an opener's between Log.mu and
+// segment.mu, and a namer's after groupCommit.running.
+//
 // # Not promised
 //
 // The package has no background goroutine and no timer. So it syncs appends only when a caller asks for that, or when a

@@ -10,10 +10,11 @@ import (
 
 // FileBudget bounds the open segment files of an engine's logs. Idle files are closed, and reopened on demand. Files without unsynced
 // data are closed first, because the others would have to be synced. A file in use is never closed, so the bound may be exceeded for a
-// moment.
+// moment. To limit that excess, calls that open files take turns, and each closes other files before its turn ends.
 type FileBudget struct {
 	files   *vfs.FileShare
 	onOpen  func()
+	turns   fileTurns
 	n, logs atomic.Int64 // lengths of mu.open and mu.logs
 	mu      struct {
 		sync.Mutex
@@ -31,6 +32,51 @@ const (
 	evictSample = 32
 )
 
+// fileTurns are the turns of the calls that open files. The holder of one kind may wait for the kinds after it, so they must be separate.
+type fileTurns struct {
+	readers turns // see BeginRead
+	writers turns // for Open, and for an append that opens files; taken before Log.mu
+	openers turns // for segment.open
+	namers  turns // for syncNames, under groupCommit.running
+}
+
+// turns returns the turns of the log's budget. Without a budget, no call waits.
+func (l *Log) turns() fileTurns {
+	if l.o.Files == nil {
+		return fileTurns{}
+	}
+	return l.o.Files.turns
+}
+
+// awaitWritersTurn releases mu while it waits, so that the log's file can be closed meanwhile. mu is held.
+func (l *Log) awaitWritersTurn() (end func()) {
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	return l.turns().writers.take()
+}
+
+// hasOpenFile reports whether the log can append without opening a file, unless it has to roll. mu is held.
+func (l *Log) hasOpenFile() bool {
+	s := l.segments.Load().active
+	return l.marked.Load() && s != nil && s.file.Load() != nil
+}
+
+// turns limits how many calls do something at once. With nil there is no limit.
+type turns chan struct{}
+
+// filesPerTurn is the number of files of the budget for which there is one turn of each kind. The holders of one turn of each kind
+// have up to seven files open, so together they need less than the budget once more.
+const filesPerTurn = 8
+
+// take waits for a turn, and returns the function that ends it.
+func (t turns) take() (end func()) {
+	if t == nil {
+		return func() {}
+	}
+	t <- struct{}{}
+	return func() { <-t }
+}
+
 // NewFileBudget returns a budget for the given number of open files.
 func NewFileBudget(most int) *FileBudget {
 	return NewSharedFileBudget(vfs.FixedFileShare(most), func() {})
@@ -39,7 +85,8 @@ func NewFileBudget(most int) *FileBudget {
 // NewSharedFileBudget returns a budget whose limit comes from files, and so changes with the other engines of the process. The budget
 // calls onOpen after it has counted an opened file, perhaps under the lock of a log.
 func NewSharedFileBudget(files *vfs.FileShare, onOpen func()) *FileBudget {
-	f := &FileBudget{files: files, onOpen: onOpen}
+	n := max(files.Limit()/filesPerTurn, 2)
+	f := &FileBudget{files: files, onOpen: onOpen, turns: fileTurns{make(turns, n), make(turns, n), make(turns, n), make(turns, n)}}
 	f.mu.open, f.mu.logs = map[*segment]*Log{}, map[*Log]int{}
 	return f
 }
@@ -77,6 +124,10 @@ func (f *FileBudget) opened(s *segment, l *Log) {
 	f.onOpen()
 }
 
+// BeginRead waits for a reader's turn, and returns the function that ends it. A file that a cursor holds cannot be closed, so many readers
+// at once would exceed the budget. The caller holds no lock of a log, and closes its cursor before the end if the budget is AtLimit.
+func (f *FileBudget) BeginRead() (end func()) { return f.turns.readers.take() }
+
 // Trim closes idle files that exceed the limit.
 func (f *FileBudget) Trim() { f.evict(f.Count() - f.limit()) }
 
@@ -84,7 +135,7 @@ func (f *FileBudget) Trim() { f.evict(f.Count() - f.limit()) }
 func (f *FileBudget) CloseUnused() {
 	for _, v := range f.victims(f.Count()) {
 		if v.cost == 0 {
-			v.s.l.closeIdle(v.s)
+			v.s.l.closeIdle(v.s, false)
 		}
 	}
 }
@@ -123,32 +174,39 @@ type victim struct {
 const (
 	costUsed     = 1 // used since the budget last looked, so it may soon be opened again
 	costUnsynced = 2
+	costHeld     = 4 // by a sync, which has to end first, or by a reader, and then it cannot be closed
 )
 
-// evict closes up to n idle files.
-func (f *FileBudget) evict(n int) {
+// evict closes up to n idle files. It may wait for the running sync of a file.
+func (f *FileBudget) evict(n int) { f.closeVictims(n, true) }
+
+// closeVictims closes up to n idle files; see closeIdle for mayWait.
+func (f *FileBudget) closeVictims(n int, mayWait bool) {
 	if n <= 0 {
 		return
 	}
 	vs := f.victims(2*n + evictSample)
 	slices.SortFunc(vs, func(a, b victim) int { return a.cost - b.cost })
 	for _, v := range vs {
-		if n > 0 && v.s.l.closeIdle(v.s) {
+		if n > 0 && v.s.l.closeIdle(v.s, mayWait) {
 			n--
 		}
 	}
 }
 
-// victims returns up to n segments that no reader holds. Random map order is good enough to choose among those.
+// victims returns up to n segments that are not held, or perhaps only by a sync. Random map order is good enough to choose among those.
 func (f *FileBudget) victims(n int) []victim {
 	vs := make([]victim, 0, n)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s, l := range f.mu.open {
-		if s.refs.Load() != 1 {
-			continue
-		}
 		v := victim{s: s}
+		if s.refs.Load() != 1 {
+			if s.sealedSize.Load() >= 0 || !l.flush.isRunning() {
+				continue
+			}
+			v.cost += costHeld
+		}
 		if s.used.Swap(false) {
 			v.cost += costUsed
 		}
@@ -162,8 +220,8 @@ func (f *FileBudget) victims(n int) []victim {
 	return vs
 }
 
-// closeIdle closes the file of an idle segment, and reports whether it could.
-func (l *Log) closeIdle(s *segment) bool {
+// closeIdle closes the file of an idle segment, and reports whether it could. With mayWait, it waits for a running sync of the log.
+func (l *Log) closeIdle(s *segment, mayWait bool) bool {
 	if s.sealedSize.Load() >= 0 {
 		return s.closeIdle()
 	}
@@ -176,11 +234,16 @@ func (l *Log) closeIdle(s *segment) bool {
 	if f == nil || l.mu.closed || l.segments.Load().active != s || l.Err() != nil {
 		return false
 	}
-	// The names are left to the next sync, since there may be no descriptor for them until this file is closed.
-	if !l.o.ReadOnly && l.synced.Load() < l.end.Load() && l.syncActive(*f, false) != nil {
+	isSynced := func() bool { return l.o.ReadOnly || l.synced.Load() >= l.end.Load() }
+	if isSynced() && s.closeIdle() {
+		return true
+	}
+	if !l.flush.begin(mayWait) {
 		return false
 	}
-	return s.closeIdle()
+	defer l.flush.end()
+	// The names are left to the next sync, since there may be no descriptor for them until this file is closed.
+	return (isSynced() || l.syncActive(*f, false) == nil) && s.closeIdle()
 }
 
 // retryWhenOutOfFiles is a file system that closes idle files and retries once when the process is out of file
@@ -198,7 +261,7 @@ func (p retryWhenOutOfFiles) SyncDir(dir string) error {
 func (p retryWhenOutOfFiles) retry(open func() (vfs.File, error)) (vfs.File, error) {
 	f, err := open()
 	if vfs.IsTooManyOpen(err) {
-		p.files.evict(p.files.Count()/4 + 1)
+		p.files.closeVictims(p.files.Count()/4+1, false) // the caller may be the running sync of a victim
 		f, err = open()
 	}
 	return f, err

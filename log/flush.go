@@ -33,6 +33,26 @@ type groupCommit struct {
 	}
 }
 
+// begin takes running, and reports whether it has. Without mayWait it gives up if another call holds it.
+func (fl *groupCommit) begin(mayWait bool) bool {
+	if mayWait {
+		fl.running <- struct{}{}
+		return true
+	}
+	select {
+	case fl.running <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+// end releases running.
+func (fl *groupCommit) end() { <-fl.running }
+
+// isRunning reports whether running is held.
+func (fl *groupCommit) isRunning() bool { return len(fl.running) > 0 }
+
 type syncGroup struct {
 	callers atomic.Int32
 	target  int64 // set when the sync begins

@@ -16,6 +16,7 @@ import (
 // Prepare does ahead of time what makes the first append since Open slow, so that a caller can prepare many logs at once. Its errors are
 // those of Append.
 func (l *Log) Prepare() error {
+	defer l.turns().writers.take()()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.writable(); err != nil {
@@ -105,6 +106,7 @@ func (l *Log) syncNames() error {
 	if !l.unsyncedNames.Load() {
 		return nil
 	}
+	defer l.turns().namers.take()()
 	// The file is written again, since an earlier sync may have failed, and another one would then prove nothing.
 	err := l.writeMetadata(true)
 	if err == nil {

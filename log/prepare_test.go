@@ -58,7 +58,7 @@ func TestDeferredNamesAreSyncedWithTheFirstRecords(t *testing.T) {
 		"eviction": func(t *testing.T, l *Log) {
 			sim := l.o.FS.(retryWhenOutOfFiles).FS.(*vfs.Sim)
 			sim.SetMaxOpen(1)
-			kit.Eq(t, "closed without a free descriptor", l.closeIdle(l.segments.Load().active), true)
+			kit.Eq(t, "closed without a free descriptor", l.closeIdle(l.segments.Load().active, true), true)
 			kit.Eq(t, "durable end", l.DurableEnd(), 0)
 			wait(t, l)
 			kit.Eq(t, "durable end", l.DurableEnd(), 1)
@@ -197,6 +197,23 @@ func TestNamesWithoutAFreeDescriptor(t *testing.T) {
 	sim.SetMaxOpen(0)
 	wait(t, l)
 	wantAfterCut(t, e, sim, val(0, 10))
+}
+
+// The sync that lacks a descriptor does not wait for itself when the budget tries to close the log's own file. (F11)
+func TestNamesWithoutAFreeDescriptorInABudget(t *testing.T) {
+	e, sim := deferringEnv(t)
+	deferring := e.opts
+	e.opts = func(o *Options) {
+		deferring(o)
+		o.Files = NewFileBudget(4)
+	}
+	l := e.open()
+	defer l.Abandon()
+	mustAppend(t, l, plain(val(0, 10)))
+	sim.SetMaxOpen(1)
+	kit.Is(t, l.WaitDurable(t.Context(), 1), syscall.EMFILE)
+	sim.SetMaxOpen(0)
+	wait(t, l)
 }
 
 // The directory is durable before the dirty mark, which would otherwise report it as removed.

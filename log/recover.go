@@ -28,6 +28,7 @@ func Open(o Options) (*Log, error) {
 		o.Counts = new(Counts)
 	}
 	l := newLog(o)
+	defer l.turns().writers.take()()
 	if o.Files != nil {
 		l.o.FS = retryWhenOutOfFiles{o.FS, o.Files}
 	}

@@ -146,12 +146,15 @@ func (s *segment) sealTimeIndex() {
 
 // syncExclusive syncs the active segment, never at the same time as a group commit. Of two concurrent syncs the kernel
 // reports an error to only one, and a sync after a failed one proves nothing. mu is held.
-func (l *Log) syncExclusive(f vfs.File) error { return l.syncActive(f, true) }
+func (l *Log) syncExclusive(f vfs.File) error {
+	l.flush.begin(true)
+	defer l.flush.end()
+	return l.syncActive(f, true)
+}
 
-// syncActive is syncExclusive. Without withNames it opens no file, and the records are not yet durable if their names are not.
+// syncActive is syncExclusive for the holder of flush.running. Without withNames it opens no file, and the records are not yet durable
+// if their names are not.
 func (l *Log) syncActive(f vfs.File, withNames bool) error {
-	l.flush.running <- struct{}{}
-	defer func() { <-l.flush.running }()
 	if err := l.Err(); err != nil {
 		return err
 	}

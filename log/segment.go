@@ -217,6 +217,7 @@ func (s *segment) open() (vfs.File, error) {
 		}
 		return *f, nil
 	}
+	defer s.l.turns().openers.take()()
 	f, err := s.openFile()
 	if err == nil {
 		s.l.o.Files.opened(s, s.l)

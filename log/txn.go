@@ -129,6 +129,9 @@ type TxnEnd struct {
 func (l *Log) AppendMarker(e TxnEnd) (Appended, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.hasOpenFile() {
+		defer l.awaitWritersTurn()()
+	}
 	if err := l.writable(); err != nil {
 		return Appended{}, err
 	}

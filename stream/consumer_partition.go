@@ -243,6 +243,7 @@ func (c *consumer) readPartition(pc *partitionConsumer, buf *pollBuffer, room *i
 	if err := c.refreshLogHandle(pc); err != nil {
 		return 0, err
 	}
+	defer pc.handle.BeginRead()()
 	if !c.c.Borrow { // with Borrow, the next poll does this
 		defer pc.closeAtFileLimit()
 	}

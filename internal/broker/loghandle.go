@@ -185,6 +185,15 @@ func (f *LogHandle) LastStableOffset() int64 { return f.l.LastStableOffset() }
 // AtFileLimit reports whether too many files are open. The caller should then close idle cursors.
 func (f *LogHandle) AtFileLimit() bool { return f.p.b.files.AtLimit() }
 
+// BeginRead waits for a reader's turn, and returns the function that ends it; see log.FileBudget.BeginRead. A turn costs each read a
+// little, so readers take none while there are plenty of files for the open logs.
+func (f *LogHandle) BeginRead() (end func()) {
+	if b := f.p.b; 2*b.openedLogs.Load() > int64(b.fileShare.Limit()) {
+		return b.files.BeginRead()
+	}
+	return func() {}
+}
+
 // NewCursor returns a cursor at offset, which the caller closes.
 func (f *LogHandle) NewCursor(offset int64) *log.Cursor { return f.l.NewCursor(offset) }
 

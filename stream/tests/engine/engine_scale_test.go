@@ -2,12 +2,15 @@ package engine_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -336,6 +339,55 @@ func TestPollsOfOneRecordOverManyPartitions(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Calls that need more files at once than the process may open wait for each other. That holds for first appends, for rolls, for logs
+// that are opened after a restart, and for readers (F11).
+func TestCallsWaitForFiles(t *testing.T) {
+	kit.Slow(t)
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		const partitions, records = 200, 4
+		g.Sim().SetMaxOpen(128)
+		g.Topic("a", stream.TopicConfig{Partitions: partitions})
+		g.Sim().Inject(func(vfs.Op) error {
+			runtime.Gosched() // as on a real disk, other calls run during each operation
+			return nil
+		})
+		var failures atomic.Int64
+		inEachPartition := func(call func(partition int32) error) {
+			var calls sync.WaitGroup
+			for partition := range int32(partitions) {
+				calls.Go(func() {
+					if err := call(partition); err != nil && failures.Add(1) == 1 {
+						t.Error(err)
+					}
+				})
+			}
+			calls.Wait()
+		}
+		for range 2 {
+			g.Reopen()
+			p := rig.NewProducer(t, g.Eng, stream.ProducerConfig{Partitioner: stream.ManualPartitioner()})
+			inEachPartition(func(partition int32) (err error) {
+				for i := 0; i < records && err == nil; i++ {
+					_, err = p.ProduceSync(t.Context(), &stream.Record{Topic: "a", Partition: partition, Value: make([]byte, 300)})
+				}
+				return err
+			})
+		}
+		inEachPartition(func(partition int32) error {
+			c, err := g.Eng.NewConsumer(t.Context(), stream.ConsumerConfig{Reset: stream.ResetEarliest})
+			if err != nil {
+				return err
+			}
+			err = c.Assign(rig.TP("a", partition))
+			if rs, pollErr := c.Poll(t.Context(), 100); pollErr != nil || len(rs) != 2*records {
+				err = fmt.Errorf("%d records in partition %d, error %v", len(rs), partition, pollErr)
+			}
+			return errors.Join(err, c.Close(t.Context()))
+		})
+		kit.Eq(t, "failed calls", failures.Load(), 0)
+	})
 }
 
 // An append that needs a new segment fails at the open file limit, but the partition stays online. Once a descriptor is
