@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 )
 
 // A segment expires by the later of its greatest timestamp and its last append. Timestamps are usually those of the append, so the log
@@ -46,6 +47,19 @@ func (a *appendTimes) set(t AppendTime) {
 	}
 }
 
+// freeOffset returns an offset of the segment [base, end) that has no time. If there is none after base, it returns base, which belongs
+// to noteAppend.
+func (a *appendTimes) freeOffset(base, end int64) int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for offset := base + 1; offset < end; offset++ {
+		if _, isTaken := a.search(offset); !isTaken {
+			return offset
+		}
+	}
+	return base
+}
+
 // remove removes the times at the offsets [from, to), and returns them.
 func (a *appendTimes) remove(from, to int64) []AppendTime {
 	a.mu.Lock()
@@ -85,6 +99,14 @@ func (l *Log) noteAppend(s *segment, newest, now int64) {
 	if s.written.Load() == 0 {
 		s.firstAppend = now
 	}
+	if now != s.lastAppendedWall || s.lastAppended.IsZero() { // so that quick appends share one reading of the clock
+		s.lastAppended, s.lastAppendedWall = time.Now(), now
+	}
+	l.coverAppend(s, newest, now)
+}
+
+// coverAppend is the part of noteAppend that keeps the time. mu is held.
+func (l *Log) coverAppend(s *segment, newest, now int64) {
 	isCovered := now <= s.appendedBy && isPlausible(s.appendedBy, now)
 	if isCovered || now-appendSlack <= newest {
 		return
@@ -105,9 +127,59 @@ func (l *Log) storeAppendTime(s *segment) error {
 // noteRecoveredAppends counts the records after the stored recovery point as appended now, because the crash may have taken their time.
 // Open calls it.
 func (l *Log) noteRecoveredAppends() {
-	if s := l.segments.Load().active; s != nil && l.o.Dirty && l.end.Load() > max(l.recoveryPoint.at, s.base) {
-		l.noteAppend(s, s.maxTime.Timestamp, 0)
+	s := l.segments.Load().active
+	if s != nil && l.o.AppendTimeStore != nil && l.o.Dirty && l.end.Load() > max(l.recoveryPoint.at, s.base) {
+		l.coverAppend(s, s.maxTime.Timestamp, l.o.Now())
 	}
+}
+
+// InheritAges lets KeepAges cover the appends of old, which is the failed log that l replaces. Call it before the first append.
+func (l *Log) InheritAges(old *Log) {
+	old.mu.Lock()
+	defer old.mu.Unlock()
+	l.segments.Load().each(func(s *segment) {
+		if was := old.segments.Load().at(s.base); was != nil {
+			s.lastAppended = was.lastAppended
+		}
+	})
+}
+
+// KeepAges is called after the wall clock has jumped ahead, and shows now in ms. Each segment that has had an append since Open gets the
+// time of its last append by the new clock, so that the jump does not age it. The times are stored without a sync. After an error the
+// call can be repeated.
+func (l *Log) KeepAges(now int64) error {
+	l.segmentsMu.Lock()
+	defer l.segmentsMu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closing.Load() {
+		return l.closedErr()
+	}
+	var err error
+	l.segments.Load().each(func(s *segment) {
+		if err == nil && !s.lastAppended.IsZero() {
+			err = l.keepAge(s, now)
+		}
+	})
+	return err
+}
+
+// keepAge is KeepAges for one segment. mu is held.
+func (l *Log) keepAge(s *segment, now int64) error {
+	appended := now - time.Since(s.lastAppended).Milliseconds()
+	if l.lastAppend(s, now) >= appended {
+		return nil
+	}
+	// The jump may be the error, and be taken back. The segment's earlier times then count again, so this one gets an offset of its own.
+	t := AppendTime{l.appendTimes.freeOffset(s.base, s.end(l.end.Load())), appended + appendSlack}
+	if err := l.o.AppendTimeStore.SetAppendTime(t, false); err != nil {
+		return err
+	}
+	l.appendTimes.set(t)
+	if t.Offset == s.base {
+		s.appendedBy = t.Time // or sealing would store the earlier time again
+	}
+	return nil
 }
 
 // dropAppendTimes forgets the times at the offsets [from, to).
@@ -124,16 +196,32 @@ func (c *cleaner) noteSurvivors(s *segment) {
 	if l.o.AppendTimeStore == nil {
 		return
 	}
+	c.survivors = append(c.survivors, s)
 	now := l.o.Now()
-	if t, ok := l.expiryTime(s, now); ok && min(t, now) >= c.inherited.Time {
-		c.inherited = AppendTime{s.base, min(t, now)}
+	if t, ok := l.expiryTime(s, now); ok {
+		c.inherit(s, min(t, now))
+	}
+}
+
+// inherit raises the inherited time to t, which is from the source s.
+func (c *cleaner) inherit(s *segment, t int64) {
+	if t >= c.inherited.Time {
+		c.inherited = AppendTime{s.base, t}
 	}
 }
 
 // swapWithAppendTime swaps the new segment in, and leaves it the inherited time as its only one. Until the swap, that time belongs to
 // the source from which it comes.
 func (c *cleaner) swapWithAppendTime(group []*segment) error {
-	l, t := c.p.l, c.inherited
+	l := c.p.l
+	for _, s := range c.survivors {
+		now := l.o.Now()
+		c.inherit(s, min(l.lastAppend(s, now), now)) // KeepAges may have run in a pause of the rewrite
+		if s.lastAppended.After(c.t.lastAppended) {
+			c.t.lastAppended = s.lastAppended
+		}
+	}
+	t := c.inherited
 	isNeeded := t.Time-appendSlack > c.t.maxTime.Timestamp
 	if isNeeded {
 		if err := l.o.AppendTimeStore.SetAppendTime(t, true); err != nil {

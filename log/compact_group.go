@@ -31,6 +31,7 @@ type cleaner struct {
 	sources  []string // the names of the group's files
 
 	hasSurvivors bool       // the current source keeps a record
+	survivors    []*segment // the sources that keep a record
 	inherited    AppendTime // see noteSurvivors
 
 	needsMarker   map[int64]bool // a copy of the pass's, because the group may fail and be tried again

@@ -7,6 +7,7 @@ import (
 	"path"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/runnelmq/runnel/index"
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -63,6 +64,9 @@ type segment struct {
 	maxTime   index.TimeEntry
 	// firstAppend is the time of the first append, and appendedBy what noteAppend has kept last. Both are ms, and 0 if from before Open.
 	firstAppend, appendedBy int64
+	// lastAppended is the last append since Open, by the monotonic clock; zero: none. lastAppendedWall is its time in ms.
+	lastAppended     time.Time
+	lastAppendedWall int64
 
 	swapped bool   // read-only: its file is still called .swap
 	id      uint64 // read-only: identifies the file, whose name may be reused

@@ -48,10 +48,11 @@ type Events struct {
 	Compacted func(tp TopicPartition, from, to, before, after int64)
 	// ClockJumped: the wall clock has jumped ahead of elapsed time by more than an hour, as it may when a virtual machine
 	// resumes. It is also called if the directory was closed for more than a week, which the engine cannot tell from a jump.
-	// Segments that expire only because of the jump are deleted slowly: a tenth of a partition's segments every five minutes.
-	// That limit applies until the engine has run for a day with the new time, added up over restarts. If the engine was
-	// running when the clock jumped, it keeps the segments from before the jump for a day, also across restarts. Until then they are
-	// deleted only for RetentionBytes, when the disk is nearly full, or when records from after the jump have expired too.
+	//
+	// Records that the engine has appended since Open keep the age that they had. Older segments that expire only because of the jump are
+	// deleted slowly: a tenth of a partition's segments every five minutes. That limit applies until the engine has run for a day with the
+	// new time, added up over restarts. If the engine was running when the clock jumped, it keeps those segments for a day, also across
+	// restarts. Until then they are deleted only for RetentionBytes, when the disk is nearly full, or when later records have expired too.
 	ClockJumped func(by time.Duration)
 	// BatchesCut: recovery has cut whole batches from the end of a log. It is called after TailCut, with the number of batches
 	// and of records. Whole batches are cut if a power cut keeps a later page of the file and loses an earlier one, or if records

@@ -291,6 +291,7 @@ func (b *Broker) Close() error {
 	if b.o.ReadOnly {
 		return b.undoOpen()
 	}
+	b.cleaner.keepAges(b.clock.millis()) // the clock may have jumped since the last round
 	errs := []error{b.repair.restoreMeta(), b.queues.Save()}
 	closeLogs := sync.OnceValue(b.closeLogs)
 	released := b.Remote.release(closeLogs)

@@ -56,6 +56,7 @@ type cleaner struct {
 	// Only the cleaner's goroutine uses these.
 	offsetsChecked, txnsChecked time.Time // last expiry check of offsets and of transactional ids
 	clock                       clockguard.Detector
+	runClock                    clockguard.Detector // like clock, but it knows only this run since its last jump; see keepAges
 	seenJump, storedJump        clockguard.SeenJump
 	jumped                      bool // the jump has been reported
 	scheduled                   bool // the timer is set, or its round has yet to begin
@@ -90,6 +91,7 @@ func (c *cleaner) start(b *Broker) {
 	c.room.signal = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.limiter = vfs.RateLimiter{Rate: b.o.Clean.Rate}
+	c.runClock.Resume(clockguard.State{}, b.clock.reading(b.clock.millis()))
 	c.timer.Init(c.wake)
 	go c.run()
 }

@@ -199,6 +199,7 @@ func (p *Partition) reopen() error {
 	}
 	old.l.Abandon() // only now: it has served reads so far
 	if f != nil {
+		f.l.InheritAges(old.l)
 		p.installLog(f)
 	} else {
 		p.handle.Store(nil)

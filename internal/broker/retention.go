@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/base/clockguard"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 	"github.com/runnelmq/runnel/log"
@@ -77,6 +79,10 @@ func (c *cleaner) applyRetention(topics []*Topic) bool {
 
 // checkClock returns how far the wall clock may be ahead, and reports a jump once.
 func (c *cleaner) checkClock(now int64) time.Duration {
+	if c.b.beginCall() == nil {
+		c.keepAges(now)
+		c.b.endCall()
+	}
 	if !c.clock.HasResumed() {
 		c.loadClock(now)
 		if !c.clock.HasResumed() {
@@ -107,6 +113,29 @@ func (c *cleaner) checkClock(now int64) time.Duration {
 		c.b.endCall()
 	}
 	return skew
+}
+
+// keepAges sees to it that a forward jump of the wall clock does not age the records that this run has appended. Their true age is known,
+// unlike that of older records. It covers all topics, since any may get a retention later. The broker must stay open during the call.
+func (c *cleaner) keepAges(now int64) {
+	reading := c.b.clock.reading(now)
+	if !c.enabled() || c.runClock.Observe(reading) == 0 {
+		return
+	}
+	var err error
+	for _, t := range c.b.Catalog.sortedTopics() {
+		for _, p := range t.loadedPartitions() {
+			if f := p.handle.Load(); f != nil {
+				// The clock is read again, since the earlier partitions have taken time.
+				err = cmp.Or(err, f.l.KeepAges(c.b.clock.millis()))
+			}
+		}
+	}
+	if err = cmp.Or(err, c.b.meta.Sync()); err != nil {
+		c.b.o.Logger.Warn("cannot save the age of records after a clock jump; will retry", "error", err)
+		return
+	}
+	c.runClock.Resume(clockguard.State{}, reading)
 }
 
 // clockRemedy says how the doubt about the clock ends. A program that runs for seconds a day would not live to see that.

@@ -2,15 +2,17 @@ package engine_test
 
 import (
 	"fmt"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/internals"
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/internal/test/rig"
 	"github.com/runnelmq/runnel/stream"
 )
 
-// A forward jump of the wall clock wipes no topic. For a day, segments that expire only because of the jump stay. Then the
+// A forward jump of the wall clock wipes no topic. For a day, segments of earlier runs that expire only because of the jump stay. Then the
 // clock is trusted. One event reports the jump (F8).
 func TestClockJumpsForward(t *testing.T) {
 	kit.Slow(t)
@@ -22,6 +24,7 @@ func TestClockJumpsForward(t *testing.T) {
 				if by > 3*24*time.Hour {
 					g.Alter("a", map[string]string{"retention.ms": fmt.Sprint((36 * time.Hour).Milliseconds())})
 				}
+				g.Reopen()
 				kit.Advance(time.Minute)
 				before := g.SegmentsOf(a)
 				kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
@@ -50,6 +53,8 @@ func TestClockJumpsForward(t *testing.T) {
 func TestClockIsTrustedAfterADay(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		a := g.WriteHundredSegments(20 * 24 * time.Hour)
+		g.Reopen()
+		kit.Advance(time.Minute)
 		g.Off.Add(int64(2 * time.Hour)) // nothing is too old for it
 		kit.Advance(23 * time.Hour)
 		kit.Eq(t, "log start", rig.StartOf(t, g.Eng, a), 0)
@@ -66,12 +71,13 @@ func TestClockIsTrustedAfterADay(t *testing.T) {
 	})
 }
 
-// Records that expire only because of a jump stay during the first day, and are removed immediately afterwards (F8).
+// Records of an earlier run that expire only because of a jump stay during the first day, and are removed immediately afterwards (F8).
 func TestClockIsTrustedForWhatComesLater(t *testing.T) {
 	for _, after := range []time.Duration{22 * time.Hour, 26 * time.Hour} {
 		t.Run(after.String(), func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 				a := g.WriteHundredSegments(1000 * time.Hour)
+				g.Reopen()
 				kit.Advance(time.Minute)
 				g.Off.Add(int64(2 * time.Hour))
 				kit.Advance(after)
@@ -258,13 +264,106 @@ func bootIn1970(g *rig.TimedDir, change ...func(*stream.Options)) {
 	g.Open(change...)
 }
 
-// Records from before a jump that the running engine has seen stay for a day, also across restarts and power cuts (F8).
+// Records that the running engine has appended before a jump keep their age, however the run ends (F8).
+func TestRecordsKeepTheirAgeAcrossAJump(t *testing.T) {
+	const day = 24 * time.Hour
+	for name, next := range map[string]func(*rig.TimedDir){
+		"it goes on": func(*rig.TimedDir) {},
+		"a close":    func(g *rig.TimedDir) { g.Reopen(slowCleaner) },
+		"a power cut": func(g *rig.TimedDir) {
+			kit.Advance(11 * time.Minute)
+			g.Crash(true, 1, slowCleaner)
+		},
+		"a wrong jump that is taken back while closed": func(g *rig.TimedDir) {
+			kit.Advance(11 * time.Minute)
+			g.Off.Store(int64(365 * day))
+			g.Close()
+			g.Off.Store(0)
+			g.Open(slowCleaner)
+		},
+		"a clock that flaps": func(g *rig.TimedDir) {
+			for range 5 {
+				g.Off.Store(int64(2 * time.Hour))
+				kit.Advance(11 * time.Minute)
+				g.Off.Store(0)
+				kit.Advance(11 * time.Minute)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+				a := rig.TP("a", 0)
+				bootIn1970(g, slowCleaner)
+				g.Topic("a", stream.TopicConfig{Retention: 5 * day})
+				began := time.Now()
+				startAt := func(age time.Duration) int64 {
+					kit.Advance(age - time.Since(began))
+					return g.Bounds(a)[0]
+				}
+				g.Write(a, 30, 0)
+				kit.Advance(day)
+				g.Write(a, 30, 0)
+				g.Off.Store(0)
+				next(g)
+				kit.Eq(t, "log start before the first are due", startAt(5*day-time.Hour), 0)
+				if start := startAt(5*day + 3*time.Hour); start < 20 || start > 30 {
+					t.Errorf("the log starts at %d when the first 30 records are due", start)
+				}
+				kit.Eq(t, "log start when all are due", startAt(6*day+3*time.Hour), 60)
+			})
+		})
+	}
+}
+
+// slowCleaner saves rounds in a test that lasts for days.
+func slowCleaner(o *stream.Options) { o.CleanInterval = 10 * time.Minute }
+
+// They keep it also in a segment that an earlier run has begun, and in one that compaction has rewritten before the jump (F8).
+func TestAgeIsKeptInSharedAndRewrittenSegments(t *testing.T) {
+	const day = 24 * time.Hour
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		shared, rewritten := rig.TP("shared", 0), rig.TP("rewritten", 0)
+		g.Topic("shared", stream.TopicConfig{Retention: 5 * day})
+		g.Write(shared, 1, 0)
+		g.Close()
+		time.Sleep(4 * day)
+		bootIn1970(g, slowCleaner)
+		g.Write(shared, 1, 0)
+		g.Topic("rewritten", stream.TopicConfig{Retention: 5 * day, Cleanup: stream.CleanupCompactDelete})
+		g.WriteWith(stream.ProducerConfig{}, rewritten, 40, 0, func(i int, r *stream.Record) { r.Key = fmt.Append(nil, i/2) })
+		kit.Must(g.Eng.Compact(t.Context(), "rewritten"))(t)
+		g.Off.Store(0)
+		kit.Advance(4 * day)
+		kit.Eq(t, "records in the shared segment", len(rig.ReadAll(t, g.Eng, shared)), 2)
+		kit.Eq(t, "rewritten records", len(rig.ReadAll(t, g.Eng, rewritten)), 20)
+	})
+}
+
+// They keep it also if their partition has failed and been reopened before the jump (F8).
+func TestAgeIsKeptInAReopenedLog(t *testing.T) {
+	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
+		a := rig.TP("a", 0)
+		bootIn1970(g, slowCleaner)
+		g.Topic("a", stream.TopicConfig{Retention: 5 * 24 * time.Hour})
+		g.Write(a, 30, 0)
+		lift := kit.Must(kit.Must(internals.Broker(g.Eng).Catalog.Partition(a))(t).TakeOffline(syscall.EIO))(t)
+		lift()
+		g.Seen.Failed = nil
+		g.Off.Store(0)
+		kit.Advance(3 * 24 * time.Hour)
+		kit.Eq(t, "bounds", g.Bounds(a), [2]int64{0, 30})
+	})
+}
+
+// Records of an earlier run stay for a day after a jump that the running engine has seen, also across restarts and power cuts (F8).
 func TestClockIsSetAfterTheBoot(t *testing.T) {
 	rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
 		var log kit.Log
-		bootIn1970(g, func(o *stream.Options) { o.Logger = log.Logger() })
+		bootIn1970(g)
 		a := g.WriteHundredSegments(7 * 24 * time.Hour)
 		early := g.Bounds(a)[1]
+		g.Reopen(func(o *stream.Options) { o.Logger = log.Logger() })
+		kit.Advance(time.Minute)
 		g.Off.Store(0)
 		g.Write(a, 60, time.Minute)
 		kit.Eq(t, "log start after an hour", g.Bounds(a)[0], 0)
@@ -287,8 +386,10 @@ func TestClockJumpKeepsNothingWithoutSpace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rig.InVirtualTime(t, func(t *testing.T, g *rig.TimedDir) {
-				bootIn1970(g, func(o *stream.Options) { o.MinFree = 1 << 20 })
+				bootIn1970(g)
 				a := g.WriteHundredSegments(7 * 24 * time.Hour)
+				g.Reopen(func(o *stream.Options) { o.MinFree = 1 << 20 })
+				kit.Advance(time.Minute)
 				g.Off.Store(0)
 				kit.Advance(time.Hour)
 				kit.Eq(t, "log start", g.Bounds(a)[0], 0)
