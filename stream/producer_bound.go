@@ -23,8 +23,8 @@ import (
 //	func (e *FullError) Error() string
 //	func (e *FullError) Unwrap() error // ErrFull
 //
-// Under MaxOpenJobs and MaxWait, Key and the text of the error may name another record's key, such as another customer. That key comes from
-// a count that is some seconds old, and is cut to 1024 bytes.
+// Under MaxOpenJobs and MaxWait, Key may be another record's key, such as another customer's. It comes from a count that is some seconds
+// old, and is cut to 1024 bytes. The text of the error has no key.
 type FullError = kafka.FullError
 
 // passBounds takes a record through the gates of its partition, and may wait for room. call is the scope of a ProduceAll, or nil. No lock

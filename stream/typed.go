@@ -9,6 +9,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 )
 
 // Codec turns values into bytes and back. It is used by several goroutines.
@@ -159,16 +160,25 @@ func (c *TypedConsumer[K, V]) decode(r Record) (TypedRecord[K, V], error) {
 	}
 	var err error
 	if r.Key != nil {
-		if out.Key, err = c.k.Decode(r.Key); err != nil {
+		if out.Key, err = decodeWith(c.k, r.Key); err != nil {
 			return out, &DecodeError{r, fmt.Errorf("key: %w", err)}
 		}
 	}
 	if !out.Tombstone {
-		if out.Value, err = c.v.Decode(r.Value); err != nil {
+		if out.Value, err = decodeWith(c.v, r.Value); err != nil {
 			return out, &DecodeError{r, fmt.Errorf("value: %w", err)}
 		}
 	}
 	return out, nil
+}
+
+// decodeWith keeps what a codec's error quotes out of the log, which a handler may return that error to. JSONCodec quotes nothing.
+func decodeWith[T any](codec Codec[T], src []byte) (T, error) {
+	value, err := codec.Decode(src)
+	if _, isJSON := codec.(jsonCodec[T]); err == nil || isJSON {
+		return value, err
+	}
+	return value, kafka.PrivateError(usercode.SafeError(err))
 }
 
 // Poll calls Consumer.Poll and decodes the records. If a record cannot be decoded, Poll returns the records before it and a

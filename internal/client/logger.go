@@ -7,13 +7,16 @@ import (
 	"time"
 )
 
-// LoggerOrDefault returns logger. In place of nil it returns one that passes warnings and errors to slog.Default, so that a program
-// hears of what goes wrong, and of nothing else. That logger is rate-limited, since the program has not asked for its lines.
+// LoggerOrDefault returns the logger to use for the one that a program has given. Every such logger passes through here, since the result
+// keeps keys and values out of the log; see discreetHandler.
+//
+// In place of nil it passes warnings and errors to slog.Default, so that a program hears of what goes wrong, and of nothing else. That
+// logger is rate-limited, since the program has not asked for its lines.
 func LoggerOrDefault(logger *slog.Logger) *slog.Logger {
-	if logger != nil {
-		return logger
+	if logger == nil {
+		logger = RateLimitedLogger(slog.New(warningsHandler{slog.Default().Handler()}))
 	}
-	return RateLimitedLogger(slog.New(warningsHandler{slog.Default().Handler()}))
+	return slog.New(discreetHandler{logger.Handler()})
 }
 
 type warningsHandler struct{ slog.Handler }

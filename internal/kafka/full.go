@@ -36,7 +36,7 @@ func (e *FullError) Error() string {
 		return fmt.Sprintf("partition %s-%d is full: its backlog has reached %s, %d, and %s",
 			Printable(e.Topic), e.Partition, e.Bound, e.Limit, reader)
 	case MaxOpenJobsPerKey:
-		return fmt.Sprintf("queue %s is full for the key %s: it has reached %s, %d", Printable(e.Reader), QuoteKey(e.Key), e.Bound, e.Limit)
+		return fmt.Sprintf("queue %s is full for the job's key: it has reached %s, %d", Printable(e.Reader), e.Bound, e.Limit)
 	case MaxWait:
 		return fmt.Sprintf("queue %s is full: a new job would wait longer than %s, %v%s", Printable(e.Reader), e.Bound, time.Duration(e.Limit),
 			e.mainKeyClause())
@@ -48,7 +48,7 @@ func (e *FullError) mainKeyClause() string {
 	if e.Key == "" {
 		return ""
 	}
-	return fmt.Sprintf("; most of its open jobs have the key %s, and %s limits those of one key", QuoteKey(e.Key), MaxOpenJobsPerKey)
+	return fmt.Sprintf("; most of its open jobs have the same key, and %s limits those of one key", MaxOpenJobsPerKey)
 }
 
 // QuoteKey returns a record's key for a message: in quotes, without characters that could command a terminal, and cut if it is long.

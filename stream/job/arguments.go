@@ -30,7 +30,7 @@ func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
 	if !isJSON(k.Codec) {
 		*args, err = k.Codec.Decode(value)
-		return nil, err
+		return nil, kafka.PrivateError(usercode.SafeError(err))
 	}
 	return exactjson.UnmarshalAll(value, args)
 }

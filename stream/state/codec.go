@@ -8,6 +8,7 @@ import (
 	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/base/usercode"
 	"github.com/runnelmq/runnel/internal/client"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/fastjson"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/owner"
@@ -21,10 +22,11 @@ func isJSON[V any](codec stream.Codec[V]) bool { return codec == nil || codec ==
 func unmarshal[V any](codec stream.Codec[V], encoded []byte, value *V) (err error) {
 	switch {
 	case isJSON(codec) && fastjson.Unmarshal(encoded, value):
-	case codec == nil:
+	case isJSON(codec):
 		err = exactjson.Unmarshal(encoded, value)
 	default:
 		*value, err = codec.Decode(bytes.Clone(encoded))
+		return kafka.PrivateError(usercode.SafeError(err))
 	}
 	return usercode.SafeError(err)
 }

@@ -313,7 +313,7 @@ func TestGrowingValueLeadsToTheRecipe(t *testing.T) {
 		kit.Eq(r, "warnings", warnings(), 0)
 		kit.Check(r, errors.Join(add("home", 40_000), add("home", 50_000)))
 		kit.Eq(r, "warnings", warnings(), 1)
-		kit.Contains(r, r.log.String(), "keeps growing", "window ids", "home")
+		kit.Contains(r, r.log.String(), "keeps growing", "window ids")
 		kit.Says(r, add("home", state.MaxValue), stream.ErrRecordTooLarge, section)
 	})
 }

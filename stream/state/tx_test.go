@@ -237,7 +237,7 @@ func TestUndecodableState(t *testing.T) {
 		p.mustUpdate(func(tx *state.Tx) { state.Table[string]{Name: "sums"}.Put(tx, "a", "text") })
 		r.send("a", 1)
 		time.Sleep(time.Minute)
-		kit.Says(r, r.metrics().StuckErr, state.ErrUndecodable, `table sums, key "a"`)
+		kit.Says(r, r.metrics().StuckErr, state.ErrUndecodable, `table sums, ⟦key "a"⟧`)
 		kit.Is(r, p.View(r.Context(), func(v *state.View) error {
 			sums.Get(v, "a")
 			return nil

@@ -55,6 +55,7 @@ func TestFailedChange(t *testing.T) {
 		}
 		post("?queue=gone&change=pause", http.StatusNotFound, "gone", `request="?change=pause&queue=gone"`)
 		post("?queue=q&change=cancel", http.StatusBadRequest, "no jobs are selected", `error="no jobs are selected`)
+		post("?queue=gone&change=cancel&key=ann&search=ann", http.StatusNotFound, "gone", `request="?change=cancel&key=omitted&queue=gone"`)
 
 		defer streamtest.FailMetadata(t, eng)()
 		post("?queue=q&change=cancel&state=dead", http.StatusInternalServerError, "after 2 jobs had changed", "jobs=2 error=")

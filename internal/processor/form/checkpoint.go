@@ -249,7 +249,7 @@ func ParseCheckpoint(encoded []byte) (c Checkpoint, _ error) {
 	case c.Format > Format:
 		return c, fmt.Errorf("%w: the state has format %d, and this release of Runnel reads up to %d", kafka.ErrUnsupported, c.Format, Format)
 	case err != nil || c.Format < FirstFormat || c.Shards < 0 || c.Shards > MaxShards:
-		return c, fmt.Errorf("%w: %.100q is no checkpoint", kafka.ErrCorrupt, encoded)
+		return c, fmt.Errorf("%w: %s is no checkpoint", kafka.ErrCorrupt, kafka.Private(fmt.Sprintf("%.100q", encoded)))
 	}
 	return c, nil
 }
@@ -279,7 +279,7 @@ func (p Position) Encode() []byte {
 // ParsePosition undoes Encode. Errors: kafka.ErrCorrupt.
 func ParsePosition(encoded []byte) (p Position, _ error) {
 	if err := json.Unmarshal(encoded, &p); err != nil {
-		return p, fmt.Errorf("%w: %.100q is no position", kafka.ErrCorrupt, encoded)
+		return p, fmt.Errorf("%w: %s is no position", kafka.ErrCorrupt, kafka.Private(fmt.Sprintf("%.100q", encoded)))
 	}
 	return p, nil
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/internal/processor/tables"
 	"github.com/runnelmq/runnel/stream"
@@ -62,7 +63,7 @@ func ParseEntry(key string, value []byte) (Entry, error) {
 	}
 	stored, err := form.ParseEntry(value)
 	if !ok || err != nil {
-		return e, fmt.Errorf("%w: the state's record with the key %.100q is no entry", stream.ErrCorrupt, key)
+		return e, fmt.Errorf("%w: the state's record with the %s is no entry", stream.ErrCorrupt, kafka.PrivateKey(key))
 	}
 	e.Due = stored.Due
 	e.IsByWall = stored.IsByWall
@@ -92,7 +93,7 @@ type Position struct {
 func ParsePosition(key string, value []byte) (Position, error) {
 	tp, ok := form.SplitPositionKey(key)
 	if !ok {
-		return Position{}, fmt.Errorf("%w: the state's record with the key %.100q is no position", stream.ErrCorrupt, key)
+		return Position{}, fmt.Errorf("%w: the state's record with the %s is no position", stream.ErrCorrupt, kafka.PrivateKey(key))
 	}
 	position, err := form.ParsePosition(value)
 	return Position{tp, position}, err

@@ -105,7 +105,7 @@ func (r *record) countsByTimestamp() bool {
 func (r *record) callDecoder() (at time.Time, err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("panic: %v", v)
+			err = fmt.Errorf("panic: %s", kafka.Private(fmt.Sprint(v)))
 		}
 	}()
 	r.decoded, at, err = r.partition.input.Decode(r.Record, r.prepared.take())

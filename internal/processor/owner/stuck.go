@@ -131,7 +131,7 @@ func (f *failures) clear() {
 func (f *failures) publishStuck() {
 	var report status.Stuck
 	if st := f.stuck; st != nil && st.cause != nil {
-		report = status.Stuck{Name: st.name, Record: st.record, Since: st.since, Cause: st.cause}
+		report = status.Stuck{Name: kafka.Unmarked(st.name), Record: st.record, Since: st.since, Cause: st.cause}
 	}
 	f.host.Monitor.SetStuck(report)
 }

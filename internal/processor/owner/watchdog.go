@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/status"
 )
 
@@ -40,8 +41,9 @@ func (w *watchdog) report() {
 	if w.subject == nil || w.replaced != nil {
 		return
 	}
-	report := status.Stuck{Name: w.subject.String(), Record: recordPlaceOf(w.subject), Since: time.Now().Add(-slowCall), Cause: errSlowCall}
-	w.host.Logger.Error("processor is stuck", "on", report.Name, "error", report.Cause)
+	name := w.subject.String()
+	report := status.Stuck{Name: kafka.Unmarked(name), Record: recordPlaceOf(w.subject), Since: time.Now().Add(-slowCall), Cause: errSlowCall}
+	w.host.Logger.Error("processor is stuck", "on", name, "error", report.Cause)
 	w.replaced = new(w.host.Monitor.SetStuck(report))
 }
 

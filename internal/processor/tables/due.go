@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
@@ -26,7 +27,7 @@ type DueEntry struct {
 }
 
 func (d *DueEntry) String() string {
-	return fmt.Sprintf("%s, key %.200q, at %s", d.Handled, d.Due.Key, form.FormatTime(d.end))
+	return fmt.Sprintf("%s, %s, at %s", d.Handled, kafka.PrivateKey(d.Due.Key), form.FormatTime(d.end))
 }
 
 // Take acts on a due key whose time has come. It returns the entry if that is due for its handler, whose call must then Remove it.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
+	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/processor/cache"
 	"github.com/runnelmq/runnel/internal/processor/form"
 	"github.com/runnelmq/runnel/stream"
@@ -96,7 +97,8 @@ func (l *list) checkRemoved(w *workspace, item listed) error {
 	if stored == nil {
 		return err
 	}
-	return fmt.Errorf("%w: the state lists the key %.100q for %s, and has no such entry", stream.ErrCorrupt, item.key, form.FormatTime(item.at))
+	return fmt.Errorf("%w: the state lists the %s for %s, and has no such entry", stream.ErrCorrupt, kafka.PrivateKey(item.key),
+		form.FormatTime(item.at))
 }
 
 // first returns the earliest due key. Its time is form.Never if there is none.
@@ -175,7 +177,7 @@ func readDueKeys(w *workspace, span cache.Span, limit int) (items []listed, rest
 }
 
 func errNoDueKey(key string) error {
-	return fmt.Errorf("%w: the state has the key %.100q, which is not a due key", stream.ErrCorrupt, key)
+	return fmt.Errorf("%w: the state has the %s, which is not a due key", stream.ErrCorrupt, kafka.PrivateKey(key))
 }
 
 // last returns the time of the latest due key, or form.None.

@@ -53,20 +53,20 @@ func (r *Reading) Fail(err error) {
 // FailDecoding notes the error of a codec. noun and name say where the value is from.
 func (r *Reading) FailDecoding(noun, name, key string, err error) {
 	if err := fault.OfCodec(err); fault.IsPostponed(err) {
-		r.Fail(fmt.Errorf("%w for now: %s %s, key %.200q: %w", fault.ErrUndecodable, noun, kafka.Printable(name), key, err))
+		r.Fail(fmt.Errorf("%w for now: %s %s, %s: %w", fault.ErrUndecodable, noun, kafka.Printable(name), kafka.PrivateKey(key), err))
 		return
 	}
 	wayOut := "deploy a type that fits it, or replace or delete the value"
 	if noun != "lookup" {
 		wayOut += "; to do that by hand, " + r.schema.Advice.Edit()
 	}
-	r.Fail(fmt.Errorf("%w: %s %s, key %.200q: %w; %s", fault.ErrUndecodable, noun, kafka.Printable(name), key, err, wayOut))
+	r.Fail(fmt.Errorf("%w: %s %s, %s: %w; %s", fault.ErrUndecodable, noun, kafka.Printable(name), kafka.PrivateKey(key), err, wayOut))
 }
 
 // FailIfDecodingPanics must be deferred. It is FailDecoding for a codec that panics.
 func (r *Reading) FailIfDecodingPanics(noun, name, key string) {
 	if v := recover(); v != nil {
-		r.FailDecoding(noun, name, key, fmt.Errorf("panic: %v", v))
+		r.FailDecoding(noun, name, key, fmt.Errorf("panic: %s", kafka.Private(fmt.Sprint(v))))
 	}
 }
 

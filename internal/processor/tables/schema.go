@@ -1,7 +1,6 @@
 package tables
 
 import (
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -59,5 +58,5 @@ func describe(kind form.Kind, name string) string { return kind.Noun() + " " + k
 func describeKey(key string) string {
 	name, _, _ := form.SplitKey(key)
 	userKey, _ := form.UserKey(key)
-	return fmt.Sprintf("%s, key %.200q", describe(form.KindOf(key), name), userKey)
+	return describe(form.KindOf(key), name) + ", " + kafka.PrivateKey(userKey)
 }

@@ -220,8 +220,8 @@ func (c *Writing) NoteLate(what, key string, at time.Time) {
 		c.LateFor = cmp.Or(c.LateFor, what)
 		return
 	}
-	c.Reading.Fail(fmt.Errorf("%w: %s, key %.200q, at %s; to continue without it, return stream.Reject(tx.Err())",
-		fault.ErrLate, what, key, form.FormatTime(form.Millis(at))))
+	c.Reading.Fail(fmt.Errorf("%w: %s, %s, at %s; to continue without it, return stream.Reject(tx.Err())",
+		fault.ErrLate, what, kafka.PrivateKey(key), form.FormatTime(form.Millis(at))))
 }
 
 func (c *Writing) addToWindows(w Window, key string, at, latestClosed int64, update Updater) (isLate bool) {

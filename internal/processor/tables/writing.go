@@ -2,6 +2,7 @@ package tables
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -82,8 +83,8 @@ func (c *Writing) canWrite(kind form.Kind, name, key string) bool {
 		return false
 	}
 	if len(key) > form.MaxKey {
-		c.Reading.Fail(stream.Reject(fmt.Errorf("%w: a key of %s has %d bytes, and state.MaxKey is %d; it begins with %.40q",
-			stream.ErrRecordTooLarge, describe(kind, name), len(key), form.MaxKey, key)))
+		c.Reading.Fail(stream.Reject(fmt.Errorf("%w: a key of %s has %d bytes, and state.MaxKey is %d; it begins with %s",
+			stream.ErrRecordTooLarge, describe(kind, name), len(key), form.MaxKey, kafka.Private(strconv.Quote(key[:40])))))
 	}
 	return c.Reading.err == nil
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -257,8 +259,24 @@ func (v *visit) counted() int64 {
 
 const errUnknownChange = inputError("the changes are run, cancel, pause and resume")
 
+// loggedParameters are those of a change that hold no key or value. Any other may be from a search.
+var loggedParameters = []string{
+	"change", "queue", "state", "id", "kind", "topic", "partition", "offset", "error", "error-text", "job", "message", "signal", "undo",
+	"scheduler", "schedule",
+}
+
 func (v *visit) logChange(jobs int, err error, more ...any) {
-	attrs := []any{"request", v.here(), "peer", v.request.RemoteAddr, "jobs", jobs, "error", err}
+	query := url.Values{}
+	for name := range v.query {
+		switch value := v.query.Get(name); {
+		case value == "":
+		case name == "key":
+			query.Set(name, "omitted")
+		case slices.Contains(loggedParameters, name):
+			query.Set(name, value)
+		}
+	}
+	attrs := []any{"request", "?" + query.Encode(), "peer", v.request.RemoteAddr, "jobs", jobs, "error", err}
 	v.site.config.Logger.Info("change through the web page", append(attrs, more...)...)
 }
 

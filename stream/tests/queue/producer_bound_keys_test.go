@@ -49,7 +49,7 @@ func TestMaxOpenJobsPerKey(t *testing.T) {
 			kit.Must(p.ProduceSync(r.ctx, keyed("a", "later", stream.NotBefore(time.Now().Add(time.Hour)))))(t)
 			full := r.fillKey("a", 3)
 			kit.Eq(t, "refusal", *full, stream.FullError{Bound: "MaxOpenJobsPerKey", Limit: 4, Reader: "q", Key: "a", RetryAfter: time.Second})
-			kit.Contains(t, full.Error(), `full for the key "a"`, "MaxOpenJobsPerKey, 4")
+			kit.Contains(t, full.Error(), "full for the job's key", "MaxOpenJobsPerKey, 4")
 			r.explains(`keys with the most open jobs: "a" (4, full under MaxOpenJobsPerKey)`)
 
 			ds := r.receive(q, 2, "a#1 a#1")
@@ -263,7 +263,7 @@ func TestKeyBoundBehindABacklog(t *testing.T) {
 	})
 }
 
-// With no option for keys, a full queue names the key that has most of its jobs, in the error and in Explain, as text.
+// With no option for keys, a full queue names the key that has most of its jobs, in FullError.Key and as text in Explain.
 func TestFullQueueNamesItsMainKey(t *testing.T) {
 	const key, quoted = "a\x1b[2J", `"a\x1b[2J"`
 	for _, perKey := range []int{0, 1} {
@@ -275,7 +275,7 @@ func TestFullQueueNamesItsMainKey(t *testing.T) {
 			}
 			full := r.fillKey("d", 0)
 			kit.Eq(t, "bound and key", full.Bound+" "+full.Key, "MaxOpenJobs "+key)
-			hint := "most of its open jobs have the key " + quoted + ", and MaxOpenJobsPerKey limits"
+			hint := "most of its open jobs have the same key, and MaxOpenJobsPerKey limits"
 			kit.Contains(t, full.Error(), hint)
 			r.explains(hint, "keys with the most open jobs: "+quoted+` (5), "b" (2)`)
 
