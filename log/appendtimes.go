@@ -47,6 +47,12 @@ func (a *appendTimes) set(t AppendTime) {
 	}
 }
 
+func (a *appendTimes) all() []AppendTime {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.list)
+}
+
 // freeOffset returns an offset of the segment [base, end) that has no time. If there is none after base, it returns base, which belongs
 // to noteAppend.
 func (a *appendTimes) freeOffset(base, end int64) int64 {
@@ -133,7 +139,7 @@ func (l *Log) noteRecoveredAppends() {
 	}
 }
 
-// InheritAges lets KeepAges cover the appends of old, which is the failed log that l replaces. Call it before the first append.
+// InheritAges lets KeepAges cover the appends of old, which is the abandoned log that l replaces. Call it before the first append.
 func (l *Log) InheritAges(old *Log) {
 	old.mu.Lock()
 	defer old.mu.Unlock()
@@ -142,6 +148,12 @@ func (l *Log) InheritAges(old *Log) {
 			s.lastAppended = was.lastAppended
 		}
 	})
+	// KeepAges may have run on old since the times of l were loaded.
+	for _, t := range old.appendTimes.all() {
+		if t.Offset < l.end.Load() {
+			l.appendTimes.set(t)
+		}
+	}
 }
 
 // KeepAges is called after the wall clock has jumped ahead, and shows now in ms. Each segment that has had an append since Open gets the
