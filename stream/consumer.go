@@ -43,7 +43,7 @@ type consumer struct {
 	// only position changes that pass no input record, such as a reset.
 	forProcess bool
 	// readsMarkers is set for a reader of committed records on a read-only engine. It judges transactions with a log.MarkerFilter,
-	// and so works beside a writer. It has no last stable offset there: SeekToEnd and Lag go by the log end.
+	// and so works beside a writer. It does not follow the last stable offset there, so Lag goes by the log end.
 	readsMarkers bool
 	forProcessor bool // see client.ProcessorReader
 
