@@ -7,6 +7,7 @@ import (
 
 	"github.com/runnelmq/runnel/internal/base/diskwatch"
 	"github.com/runnelmq/runnel/internal/base/usercode"
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/storage/meta"
 )
 
@@ -41,6 +42,7 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c TopicConfig) (Top
 	if err != nil {
 		return TopicChange{}, err
 	}
+	set = broker.EnsuredSettings(set, old.Config)
 	change := TopicChange{
 		Created: old.Partitions == 0, PartitionsAdded: max(c.Partitions, old.Partitions, 1) - old.Partitions,
 	}

@@ -15,7 +15,7 @@ type MetadataLoss struct {
 	// Damage lists the damage, as Verify did. It is empty if there was nothing to do.
 	Damage []*CorruptError
 	// Offsets lists the partitions in which groups may have lost their committed offset. A group without an offset begins where
-	// ConsumerConfig.Reset says. TopicConfig.DeleteFinished is turned off for their topics, and for all topics if the settings of
+	// ConsumerConfig.Reset says. TopicConfig.DeleteFinished is suspended for their topics, and for all topics if the settings of
 	// a queue may be lost. DeleteFinished would otherwise delete the records that a forgotten reader needs.
 	Offsets []TopicPartition
 	// OlderOffsets lists, by group, the partitions in which the last readable offset applies now. A later commit, reset

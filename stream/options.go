@@ -245,7 +245,8 @@ type TopicConfig struct {
 	//
 	// With a million open or dead jobs, a partition may be checked only every 10 to 100 s. Nothing is removed at or after the
 	// first record of an open transaction, or while a reader's state cannot be read or saved. If a repair of the metadata may
-	// have lost a reader, the engine turns the setting off and logs a warning.
+	// have lost a reader, it gives the setting the value "suspended", which acts as false. Open then warns until Admin.AlterTopic
+	// changes the setting. EnsureTopic does not turn it on.
 	DeleteFinished bool
 	// Config holds further settings, by Kafka's names: segment.ms, segment.index.bytes, index.interval.bytes, max.message.bytes,
 	// message.timestamp.type, min.compaction.lag.ms, min.cleanable.dirty.ratio, and the names of the fields above. Do not give a

@@ -103,7 +103,7 @@ The quarantine:
 Metadata:
   A new store gets the newest readable value of each key.
   A topic without readable settings gets the defaults, and partitions up to the last that has a directory.
-  --delete-finished is turned off, since a group or queue that needs the records may be forgotten.
+  --delete-finished is suspended until you alter it, since a group or queue that needs the records may be forgotten.
   Deleted records may return if their segment still exists.
   Committed offsets and the sequences of named producers are the last readable ones, or none.
   Jobs that are not known to be finished run again, dead ones too. If a partition had jobs that were scheduled, held,

@@ -48,6 +48,21 @@ const (
 	MaxBacklogBytes = "runnel.max.backlog.bytes"
 )
 
+// Suspended is the value of DeleteFinished after a repair that may have lost a reader of the topic. It acts as false, and EnsureTopic
+// does not replace it by true. It is a value of the setting, so that clients see it, and any change of the setting ends it.
+const Suspended = "suspended"
+
+// EnsuredSettings returns the part of set that EnsureTopic applies to a topic with the settings have. A program calls EnsureTopic at its
+// start, which is before the readers that a repair has lost are back.
+func EnsuredSettings(set, have map[string]string) map[string]string {
+	if have[DeleteFinished] != Suspended || !strings.EqualFold(set[DeleteFinished], "true") {
+		return set
+	}
+	set = maps.Clone(set)
+	delete(set, DeleteFinished)
+	return set
+}
+
 // finishedSegmentBytes is the default of segment.bytes with DeleteFinished. Space is freed by segments.
 const finishedSegmentBytes = 64 << 20
 
@@ -155,7 +170,7 @@ func ParseConfig(m map[string]string) (Config, error) {
 			}
 		case DeleteFinished:
 			c.DeleteFinished = strings.EqualFold(v, "true")
-			if !c.DeleteFinished && !strings.EqualFold(v, "false") {
+			if !c.DeleteFinished && !strings.EqualFold(v, "false") && v != Suspended {
 				errs = append(errs, fmt.Errorf("%w: %s=%s is neither true nor false",
 					kafka.ErrInvalidConfig, name, kafka.Printable(v)))
 			}

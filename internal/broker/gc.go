@@ -247,7 +247,7 @@ func (s *collector) ready() error {
 	return p.checkpointProducers()
 }
 
-// stopGCAfterLoss turns off DeleteFinished in the topics for which a repair of the store may lose a reader. GC would otherwise remove
+// stopGCAfterLoss suspends DeleteFinished in the topics for which a repair of the store may lose a reader. GC would otherwise remove
 // the records that this reader needs. Catalog.admin is held.
 func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
 	for _, t := range b.Catalog.sortedTopics() {
@@ -255,11 +255,10 @@ func (b *Broker) stopGCAfterLoss(r *meta.Repair, loss *MetadataLoss) error {
 		if !t.DeletesFinished() || (!lostOffsets && !r.QueueSettings()) {
 			continue
 		}
-		if err := b.Catalog.alterTopic(t, nil, []string{DeleteFinished}); err != nil {
+		if err := b.Catalog.alterTopic(t, map[string]string{DeleteFinished: Suspended}, nil); err != nil {
 			return err
 		}
-		b.o.Logger.Warn("turned off "+DeleteFinished+", since a reader may be lost; turn it on again once all have run",
-			"topic", t.Name())
 	}
+	b.Catalog.warnOfSuspended()
 	return nil
 }

@@ -210,7 +210,7 @@ func (ct *Catalog) EnsureTopic(name string, partitions int, set map[string]strin
 	if err := checkPartitions(name, partitions); err != nil {
 		return old, err
 	}
-	config, err := t.configWith(set, nil)
+	config, err := t.configWith(EnsuredSettings(set, old.Config), nil)
 	if err != nil {
 		return old, err
 	}
@@ -406,7 +406,25 @@ func (ct *Catalog) loadTopics() error {
 	}
 	ct.b.cleanup.findStoredPartitions()
 	ct.b.cleanup.start()
+	if ct.b.Cleans() {
+		ct.warnOfSuspended()
+	}
 	return nil
+}
+
+// warnOfSuspended names the topics in which DeleteFinished is Suspended, if there are any.
+func (ct *Catalog) warnOfSuspended() {
+	var names []string
+	for _, t := range ct.sortedTopics() {
+		if t.Config()[DeleteFinished] == Suspended {
+			names = append(names, t.Name())
+		}
+	}
+	if len(names) > 0 {
+		ct.b.o.Logger.Warn("a repair has suspended DeleteFinished, since it may have lost a reader", "topics", names, "remedy",
+			"once all groups and queues of a topic have run again, set "+DeleteFinished+" to true or false, "+
+				"with Admin.AlterTopic or 'runnel topics alter --delete-finished'")
+	}
 }
 
 // setTopics registers the topics that exist at open.

@@ -246,7 +246,8 @@ func (a admin) EnsureTopic(ctx context.Context, name string, c stream.TopicConfi
 		}
 	}
 
-	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, a.namedSettings(c, all))}
+	set := broker.EnsuredSettings(a.namedSettings(c, all), own)
+	change := stream.TopicChange{PartitionsAdded: max(c.Partitions-have, 0), Settings: settingChanges(own, set)}
 	if len(change.Settings) > 0 {
 		if err := a.alterTopicSettings(ctx, name, newValues(change.Settings)); err != nil {
 			return none, err

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/runnelmq/runnel/internal/broker"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/storage/datadir"
 	"github.com/runnelmq/runnel/internal/storage/meta"
@@ -115,6 +116,9 @@ func (s *survey) createTopicOf(tp kafka.TopicPartition, id string) error {
 	t := meta.Topic{Name: tp.Topic, ID: newID(), Partitions: int(tp.Partition) + 1, State: meta.Live}
 	if parsed, err := meta.ParseTopicID(id); err == nil {
 		t.ID = parsed
+	}
+	if !kafka.IsRunnelTopic(t.Name) { // its readers are lost with its settings, and the program's EnsureTopic may ask for DeleteFinished
+		t.Config = map[string]string{broker.DeleteFinished: broker.Suspended}
 	}
 	s.report(Finding{
 		Damage: true, TopicPartition: tp, File: dir, Problem: "the store does not know the topic " + t.Name,

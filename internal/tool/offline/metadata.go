@@ -157,7 +157,7 @@ func (s *survey) readKeys() (err error) {
 // crashed reports whether an engine may ever have crashed in the directory.
 func (s *survey) crashed() bool { return !s.engine.Clean || s.engine.Incarnation > 0 }
 
-// keepFinished turns off DeleteFinished in all topics. The store may have lost a reader, and the records that this reader needs would
+// keepFinished suspends DeleteFinished in all topics. The store may have lost a reader, and the records that this reader needs would
 // otherwise be deleted.
 func (s *survey) keepFinished() error {
 	for _, t := range s.topics {
@@ -166,10 +166,10 @@ func (s *survey) keepFinished() error {
 		}
 		s.report(Finding{
 			File: s.abs(datadir.Meta), Problem: "a queue or group that reads the topic " + t.Name + " may be lost",
-			Action: "turn off " + broker.DeleteFinished + "; turn it on again once all readers have run",
+			Action: "suspend " + broker.DeleteFinished + "; turn it on again once all readers have run",
 		})
 		t.Config = maps.Clone(t.Config)
-		delete(t.Config, broker.DeleteFinished)
+		t.Config[broker.DeleteFinished] = broker.Suspended
 		if err := s.store.PutTopic(t); err != nil {
 			return err
 		}

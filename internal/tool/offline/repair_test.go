@@ -148,7 +148,9 @@ func TestLostManifest(t *testing.T) {
 	}
 	d.repair()
 	d.want("t", "1:b 2:c")
+	config["runnel.delete.finished"] = "suspended"
 	d.engine(func(e *stream.Engine) {
+		kit.Must(e.Admin().EnsureTopic(ctx, "t", stream.TopicConfig{DeleteFinished: true}))(t)
 		kit.Eq(t, "settings", kit.Must(internals.Broker(e).Catalog.Topic("t"))(t).Config(), config)
 		c := kit.Must(e.NewConsumer(ctx, stream.ConsumerConfig{Group: "g"}))(t)
 		kit.Eq(t, "offset", kit.Must(c.Committed(ctx, t0))(t)[t0].Offset, 2)

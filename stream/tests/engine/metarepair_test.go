@@ -255,14 +255,38 @@ func TestLostRecoveryPointOfAMissingLog(t *testing.T) {
 	})
 }
 
-// A repair that may have lost a reader of a topic stops the deletion of its finished records.
+// A repair that may have lost a reader of a topic stops the deletion of its finished records. The program's EnsureTopic does not
+// undo that, and each start warns until the user alters the setting.
 func TestRepairTurnsOffDeleteFinished(t *testing.T) {
 	rig.WithMetaFixture(t, func(f *rig.MetaFixture) {
-		kit.Check(f, f.Eng.Admin().AlterTopic(f.Context(), f.A.Topic, map[string]string{"runnel.delete.finished": "true"}))
+		turnOn := func() {
+			kit.Check(f, f.Eng.Admin().AlterTopic(f.Context(), f.A.Topic, map[string]string{"runnel.delete.finished": "true"}))
+		}
+		isOn := func() bool { return kit.Must(internals.Broker(f.Eng).Catalog.Topic(f.A.Topic))(f).DeletesFinished() }
+		warningsOfStart := func() int {
+			var log kit.Log
+			f.Close()
+			f.Open(func(o *stream.Options) { o.Logger = log.Logger() })
+			return log.Count("a repair has suspended DeleteFinished")
+		}
+		turnOn()
 		f.Lose("\x08", "\x08\xff")
 		f.Open()
 		f.Verify()
 		f.SkipCorrupt()
-		kit.Eq(f, "it is on", kit.Must(internals.Broker(f.Eng).Catalog.Topic(f.A.Topic))(f).DeletesFinished(), false)
+		kit.Eq(f, "it is on", isOn(), false)
+
+		for days := range 2 {
+			warnings := warningsOfStart()
+			config := stream.TopicConfig{DeleteFinished: true, Retention: time.Duration(days+1) * 24 * time.Hour}
+			change := kit.Must(f.Eng.Admin().EnsureTopic(f.Context(), f.A.Topic, config))(f)
+			kit.Eq(f, "it is on after EnsureTopic", isOn(), false)
+			kit.Eq(f, "changed settings", len(change.Settings), 1)
+			kit.Eq(f, "the changed setting", change.Settings[0].Name, "retention.ms")
+			kit.Eq(f, "warnings", warnings, 1)
+		}
+		turnOn()
+		kit.Eq(f, "warnings after AlterTopic", warningsOfStart(), 0)
+		kit.Eq(f, "it is on after AlterTopic", isOn(), true)
 	})
 }
