@@ -17,6 +17,9 @@ const (
 // HotItem is the result of Q5.
 type HotItem struct{ End, Auction, Bids int64 }
 
+// noGrace closes a window at its end, since the events are in order.
+const noGrace = -1
+
 // leaders are the auctions that share the highest count of bids.
 type leaders struct {
 	Bids     int64
@@ -24,9 +27,9 @@ type leaders struct {
 }
 
 var (
-	bidsInStep   = state.Window[int64]{Name: "bids-in-step", Size: step} // both by auction
-	bidsInPeriod = state.Window[int64]{Name: "bids-in-period", Size: period, Step: step}
-	mostBids     = state.Window[leaders]{Name: "most-bids", Size: time.Millisecond} // begins where a period ends
+	bidsInStep   = state.Window[int64]{Name: "bids-in-step", Size: step, Grace: noGrace} // both by auction
+	bidsInPeriod = state.Window[int64]{Name: "bids-in-period", Size: period, Step: step, Grace: noGrace}
+	mostBids     = state.Window[leaders]{Name: "most-bids", Size: time.Millisecond, Grace: noGrace} // begins where a period ends
 	hotItems     = state.Output[HotItem]{Topic: ResultsTopic}
 )
 
@@ -65,8 +68,8 @@ func Q5(p *state.Processor) {
 
 // Most bids lose, and read only the price.
 var (
-	highestPrice  = state.Window[int64]{Name: "highest-price", Size: period}
-	highestOffers = state.Window[[]Offer]{Name: "highest-offers", Size: period}
+	highestPrice  = state.Window[int64]{Name: "highest-price", Size: period, Grace: noGrace}
+	highestOffers = state.Window[[]Offer]{Name: "highest-offers", Size: period, Grace: noGrace}
 )
 
 // Q7 reports the bids with the highest price of each 10 s.
@@ -107,7 +110,7 @@ type activity struct {
 }
 
 var (
-	activities = state.Window[activity]{Name: "activities", Size: period} // by person
+	activities = state.Window[activity]{Name: "activities", Size: period, Grace: noGrace} // by person
 	newSellers = state.Output[NewSeller]{Topic: ResultsTopic}
 )
 
@@ -139,7 +142,7 @@ type Session struct{ Bidder, Bids, Start, End int64 }
 
 var (
 	bidsInSession = state.Window[int64]{
-		Name: "bids-in-session", Gap: period,
+		Name: "bids-in-session", Gap: period, Grace: noGrace,
 		Merge: func(earlier, later int64) int64 { return earlier + later },
 	}
 	sessions = state.Output[Session]{Topic: ResultsTopic}

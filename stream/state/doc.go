@@ -89,7 +89,7 @@
 // # Edge cases on a cluster
 //
 //   - The processor notices a new partition only after up to MetadataMaxAge (5 s) and a rebalance. So the partition's first records
-//     can be late for a window without Grace.
+//     can be late for a window with a short Grace.
 //   - Loading the state waits for each open transaction in the state topic. The owner ends those that a broker's crash has left
 //     hanging, there and in its outputs.
 //   - A broker that was away for longer than the state topic keeps tombstones still has keys that were deleted meanwhile. While it

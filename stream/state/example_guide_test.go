@@ -287,7 +287,7 @@ func TestGuideDistinctValues(t *testing.T) {
 					countVisit(tx, "home", fmt.Sprintf("%01000d", i%visitors), tx.Now())
 				}
 			})
-			kit.Advance(day + time.Second)
+			kit.Advance(day + time.Minute)
 		}
 		p.wantSums("1:1200 2:3")
 		p.view(func(v *state.View) { kit.Eq(r, "open visits", len(slices.Collect(Visited.Scan(v, state.Range{}))), 0) })
@@ -352,7 +352,7 @@ func TestGuideFromAMapToKeys(t *testing.T) {
 				countVisit(tx, page, "c", tx.Now())
 			}
 		})
-		kit.Advance(day + time.Second)
+		kit.Advance(day + time.Minute)
 		p.wantSums(fmt.Sprintf("home:%d shop:3", visitors+1))
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/runnelmq/runnel/stream/state"
 )
 
-var minutely = state.Window[int64]{Name: "minutely", Size: time.Minute}
+var minutely = state.Window[int64]{Name: "minutely", Size: time.Minute, Grace: -1}
 
 // P6: sorted rows that are produced while the processor runs are not late, although the partitions' batches arrive apart.
 func TestImportWhileRunning(t *testing.T) {

@@ -218,7 +218,7 @@ func TestNoImportWait(t *testing.T) {
 		inBubble(t, false, func(r *rig) {
 			r.config.NoImportWait = isSet
 			r.config.Topic.Partitions = 4
-			r.start(windowing(state.Window[int64]{Name: "minutes", Size: time.Minute}))
+			r.start(windowing(state.Window[int64]{Name: "minutes", Size: time.Minute, Grace: -1}))
 			for minute := range 5 {
 				r.sendAt("ann", 1, atMinute(minute))
 				kit.Advance(200 * time.Millisecond)

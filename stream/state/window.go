@@ -37,7 +37,8 @@ type Window[V any] struct {
 	// Merge joins the values of two sessions when a record falls between them.
 	Merge func(earlier, later V) V
 
-	// Grace is how long after its end a window still takes records.
+	// Grace is how long after its end a window still takes records; negative: none; 0: 5 s, or the lowest Grace that another window of
+	// the processor sets, if that is less. So the result is in time for each window to which the handler adds it.
 	Grace time.Duration
 	// Codec encodes the values; nil: JSON. See Values in the package's doc.
 	Codec stream.Codec[V]
@@ -137,7 +138,7 @@ func (w Window[V]) decode(r *tables.Reading, due tables.Due) (Windowed[V], bool)
 // Of the windows that close at one time, shorter ones come first, so fn can add hours to days that have at least the same Grace. Those of
 // one Size come in the order of their calls of Handle.
 func (w Window[V]) Handle(p *Processor, fn func(ctx context.Context, tx *Tx, closed Windowed[V]) error) {
-	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Grace: w.Grace, Window: w.inner(), Fields: w.store().fields()}
+	handled := tables.Handled{Kind: form.KindWindow, Name: w.Name, Window: w.inner(), Fields: w.store().fields()}
 	p.inner.HandleDue(handled, func(ctx context.Context, c *owner.Call, due tables.Due) error {
 		if fn == nil {
 			return nil

@@ -144,12 +144,95 @@ func TestCalendarDays(t *testing.T) {
 	})
 }
 
+// Live events are a little out of order, so a window waits 5 s by default. A timer does not.
+func TestZeroGraceIsFiveSeconds(t *testing.T) {
+	for grace, want := range map[time.Duration][]string{
+		0:  {"timer", "a 00:00-01:00 5"},
+		-1: {"a 00:00-01:00 1", "timer"},
+	} {
+		t.Run(grace.String(), func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				timer := state.Timer[struct{}]{Name: "timer"}
+				p := r.start(func(p *state.Processor) {
+					windowing(state.Window[int64]{Name: "hours", Size: time.Hour, Grace: grace})(p)
+					timer.Handle(p, func(_ ctxType, tx *state.Tx, _ state.Due[struct{}]) error {
+						out.Produce(tx, "", "timer")
+						return nil
+					})
+				})
+				r.sendAt("a", 1, atMinute(59))
+				r.settle()
+				p.mustUpdate(func(tx *state.Tx) { timer.Set(tx, "", atMinute(60), struct{}{}) })
+				r.sendAt("a", 2, atMinute(60).Add(5*time.Second-time.Millisecond))
+				r.sendAt("a", 4, atMinute(59))
+				r.sendAt("a", 8, atMinute(60).Add(5*time.Second))
+				r.sendAt("a", 16, atMinute(59))
+				r.settle()
+				r.wantOut(want...)
+			})
+		})
+	}
+}
+
+// The default Grace makes no result late, whatever Grace the window that gets it has, and whichever is handled first.
+func TestZeroGraceIsInTimeForARollUp(t *testing.T) {
+	for _, grace := range []time.Duration{-1, 0, time.Second, time.Minute} {
+		t.Run(grace.String(), func(t *testing.T) {
+			onEngine(t, func(r *rig) {
+				hours := state.Window[int64]{Name: "hours", Size: time.Hour}
+				shifts := state.Window[int64]{Name: "shifts", Size: 2 * time.Hour, Grace: grace}
+				r.sendAt("a", 1, atMinute(10))
+				r.sendAt("a", 2, atMinute(119))
+				r.sendAt("a", 4, atMinute(130))
+				r.start(func(p *state.Processor) {
+					events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+						hours.Add(tx, e.Key, e.Time, func(n *int64) { *n += e.Value.N })
+						return nil
+					})
+					hours.Handle(p, func(_ ctxType, tx *state.Tx, w sum) error {
+						shifts.Add(tx, w.Key, w.Start, func(n *int64) { *n += w.Value })
+						return nil
+					})
+					shifts.Handle(p, printWindow)
+				})
+				r.settle()
+				r.wantOut("a 00:00-02:00 3")
+			})
+		})
+	}
+}
+
+// The same goes for a join without a Grace.
+func TestZeroGraceIsInTimeForAJoin(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		r.sendAt("a", 1, atMinute(10))
+		r.sendAt("a", 2, atMinute(70))
+		r.start(func(p *state.Processor) {
+			join := state.Join[int64, int64]{Name: "j", Within: time.Minute}
+			left, right := join.Handle(p, func(_ ctxType, tx *state.Tx, j state.Joined[int64, int64]) error {
+				out.Produce(tx, "", fmt.Sprint(j.Left, j.Right))
+				return nil
+			})
+			sums, counts := state.Window[int64]{Name: "sums", Size: time.Hour}, state.Window[int64]{Name: "counts", Size: time.Hour}
+			sums.Handle(p, func(ctx ctxType, tx *state.Tx, w sum) error { return left.Add(ctx, tx, w.Key, w.End, w.Value) })
+			counts.Handle(p, func(ctx ctxType, tx *state.Tx, w sum) error { return right.Add(ctx, tx, w.Key, w.End, w.Value) })
+			events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+				sums.Add(tx, e.Key, e.Time, func(n *int64) { *n += 10 * e.Value.N })
+				counts.Add(tx, e.Key, e.Time, func(n *int64) { *n++ })
+				return nil
+			})
+		})
+		r.settle()
+		r.wantOut("10 1")
+	})
+}
+
 // What is due fires in the order of time, shorter windows first and timers after them, before the record that moves the clock.
 func TestOrderOfWhatIsDue(t *testing.T) {
 	onEngine(t, func(r *rig) {
-		hours := state.Window[int64]{Name: "hours", Size: time.Hour}
-		all := state.Window[int64]{Name: "all", Size: time.Hour}
-		shifts := state.Window[int64]{Name: "shifts", Size: 2 * time.Hour}
+		hours := state.Window[int64]{Name: "hours", Size: time.Hour, Grace: -1}
+		all := state.Window[int64]{Name: "all", Size: time.Hour, Grace: -1}
+		shifts := state.Window[int64]{Name: "shifts", Size: 2 * time.Hour, Grace: -1}
 		timer := state.Timer[struct{}]{Name: "timer"}
 		r.sendAt("a", 1, atMinute(10))
 		r.sendAt("b", 2, atMinute(70))
@@ -374,7 +457,7 @@ func TestInvalidWindows(t *testing.T) {
 		p := r.start(func(*state.Processor) {})
 		for mistake, w := range map[string]window{
 			"neither a Size nor a Gap": {},
-			"negative":                 {Size: time.Hour, Grace: -time.Second},
+			"negative":                 {Size: -time.Hour},
 			"whole milliseconds":       {Size: 60},
 			"a Gap together":           {Size: time.Hour, Gap: time.Hour},
 			"no Merge":                 {Gap: time.Hour},

@@ -39,9 +39,9 @@ func runOldProcessor(t *testing.T, c stream.Client) (p *state.Processor, stop fu
 	p = kit.Must(state.New(c, config))(t)
 	windows := []state.Window[int]{
 		{Name: "tumbling", Size: 20 * time.Second, Grace: time.Second},
-		{Name: "hopping", Size: 2 * time.Hour, Step: time.Hour},
-		{Name: "calendar", Size: 24 * time.Hour, Location: kit.Must(time.LoadLocation("Europe/Berlin"))(t)},
-		{Name: "session", Gap: 3 * time.Minute, Merge: func(a, b int) int { return a + b }},
+		{Name: "hopping", Size: 2 * time.Hour, Step: time.Hour, Grace: -1},
+		{Name: "calendar", Size: 24 * time.Hour, Location: kit.Must(time.LoadLocation("Europe/Berlin"))(t), Grace: -1},
+		{Name: "session", Gap: 3 * time.Minute, Grace: -1, Merge: func(a, b int) int { return a + b }},
 	}
 	oldAmounts.Handle(p, func(_ context.Context, tx *state.Tx, r state.Record[int]) error {
 		if r.Key == "" { // it only moves the clock

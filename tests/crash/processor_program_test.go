@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,6 +140,9 @@ func procSeconds(r *rand.Rand, lo, hi int) time.Duration {
 	return time.Duration(between(r, lo, hi)) * time.Second
 }
 
+// exactGrace returns the Grace with which a window stays open for just so long. It has as many whole milliseconds.
+func exactGrace(d time.Duration) time.Duration { return cmp.Or(d, -time.Nanosecond) }
+
 func drawProcProgram(r *rand.Rand) *procProgram {
 	size, grace := procSeconds(r, 2, 6), procSeconds(r, 0, 4)
 	p := &procProgram{
@@ -153,6 +157,9 @@ func drawProcProgram(r *rand.Rand) *procProgram {
 		timers:   []state.Timer[string]{{Name: "t"}, {Name: "ta"}},
 		verbs:    []procVerb{procPut, procAdd},
 		flawRate: pickFrom(r, 0.03, 0.2), echoes: chance(r, 0.3), attempts: map[string]int{},
+	}
+	for i := range p.windows {
+		p.windows[i].Grace = exactGrace(p.windows[i].Grace)
 	}
 	for _, verb := range []procVerb{procDelete, procGet, procScan, procAdd, procList, procSet, procStop, procPeek, procDoom, procEcho} {
 		p.verbs = append(p.verbs, slices.Repeat([]procVerb{verb}, pickFrom(r, 0, 1, 1, 3))...)

@@ -101,23 +101,23 @@ func (p *timeProgram) reported(proc *state.Processor, w state.Window[timeIDs]) s
 }
 
 func (p *timeProgram) tumbling(proc *state.Processor) timeHandler {
-	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "tumbling", Size: p.size, Grace: p.grace}))
+	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "tumbling", Size: p.size, Grace: exactGrace(p.grace)}))
 }
 
 func (p *timeProgram) hopping(proc *state.Processor) timeHandler {
-	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "hopping", Size: p.size, Step: p.step, Grace: p.grace}))
+	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "hopping", Size: p.size, Step: p.step, Grace: exactGrace(p.grace)}))
 }
 
 func (p *timeProgram) sessions(proc *state.Processor) timeHandler {
 	merge := func(earlier, later timeIDs) timeIDs { return append(earlier, later...) }
-	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "session", Gap: p.gap, Merge: merge, Grace: p.grace}))
+	return timeAddTo(p.reported(proc, state.Window[timeIDs]{Name: "session", Gap: p.gap, Merge: merge, Grace: exactGrace(p.grace)}))
 }
 
 // calendar adds local hours to days, and days to months.
 func (p *timeProgram) calendar(proc *state.Processor) timeHandler {
-	hours := state.Window[timeIDs]{Name: "hour", Size: time.Hour, Location: p.zone, Grace: p.grace}
-	days := state.Window[timeIDs]{Name: "day", Size: 24 * time.Hour, Location: p.zone, Grace: p.grace}
-	months := state.Window[timeIDs]{Name: "month", Months: 1, Location: p.zone, Grace: p.grace}
+	hours := state.Window[timeIDs]{Name: "hour", Size: time.Hour, Location: p.zone, Grace: exactGrace(p.grace)}
+	days := state.Window[timeIDs]{Name: "day", Size: 24 * time.Hour, Location: p.zone, Grace: exactGrace(p.grace)}
+	months := state.Window[timeIDs]{Name: "month", Months: 1, Location: p.zone, Grace: exactGrace(p.grace)}
 	months.Handle(proc, func(ctx context.Context, tx *state.Tx, month state.Windowed[timeIDs]) error {
 		return p.report(ctx, tx, month.Key, "month", month.Start.Format(time.DateOnly), month.Value)
 	})
@@ -197,7 +197,7 @@ func (p *timeProgram) ties(*state.Processor) timeHandler {
 }
 
 func (p *timeProgram) firstStage(proc *state.Processor) timeHandler {
-	w := state.Window[timeIDs]{Name: "linked", Size: p.step, Grace: p.grace}
+	w := state.Window[timeIDs]{Name: "linked", Size: p.step, Grace: exactGrace(p.grace)}
 	w.Handle(proc, func(_ context.Context, tx *state.Tx, closed state.Windowed[timeIDs]) error {
 		timeLink.ProduceAt(tx, closed.Key, closed.Value, closed.Start)
 		return nil
@@ -207,7 +207,7 @@ func (p *timeProgram) firstStage(proc *state.Processor) timeHandler {
 
 // registerSecondStage sums up the windows of the first stage. Those close in their order, so it needs a Grace only after shards.
 func (p *timeProgram) registerSecondStage(proc *state.Processor) {
-	w := p.reported(proc, state.Window[timeIDs]{Name: "chained", Size: timeChainFactor * p.step, Grace: p.linkGrace})
+	w := p.reported(proc, state.Window[timeIDs]{Name: "chained", Size: timeChainFactor * p.step, Grace: exactGrace(p.linkGrace)})
 	input := state.Input[timeIDs]{Topic: timeLink.Topic, MaxDelay: p.linkDelay}
 	input.Handle(proc, func(_ context.Context, tx *state.Tx, r state.Record[timeIDs]) error {
 		w.Add(tx, r.Key, r.Time, r.Value.addTo)

@@ -63,7 +63,8 @@ func onRunnel(t *testing.T, tr trial) (o outcome) {
 	input := state.Input[record]{Topic: "records", Time: func(r record) time.Time { return time.UnixMilli(r.At) }}
 	closed := state.Output[window]{Topic: "closed"}
 	handled := state.Table[int]{Name: "handled"}
-	windows := state.Window[[]int]{Name: "w", Size: millis(tr.size), Step: millis(tr.step), Gap: millis(tr.gap), Grace: millis(tr.grace)}
+	windows := state.Window[[]int]{Name: "w", Size: millis(tr.size), Step: millis(tr.step), Gap: millis(tr.gap)}
+	windows.Grace = cmp.Or(millis(tr.grace), -1) // as in Kafka Streams, 0 is none
 	if tr.gap > 0 {
 		windows.Merge = func(earlier, later []int) []int { return append(earlier, later...) }
 	}

@@ -21,7 +21,7 @@ var (
 	events  = state.Input[usage.Event]{Topic: "events", Time: func(e usage.Event) time.Time { return time.UnixMilli(e.At) }}
 	seen    = state.Table[bool]{Name: "seen", Keep: usage.Keep}
 	totals  = state.Table[usage.Sum]{Name: "totals"}
-	minutes = state.Window[usage.Sum]{Name: "minutes", Size: usage.Minute * time.Millisecond}
+	minutes = state.Window[usage.Sum]{Name: "minutes", Size: usage.Minute * time.Millisecond, Grace: -1}
 )
 
 // Measure is the script of a processor.

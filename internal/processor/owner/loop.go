@@ -247,10 +247,11 @@ func (l *loop) fire(ctx context.Context, dueKey tables.DueKey, now int64) error 
 		return nil
 	}
 
-	// A lower Grace can make windows overdue. The handler of each then still finds the windows open that close after its own.
+	// A lower Grace can make windows overdue. The handler of each then still finds the windows open that close after its own. A
+	// Grace that the program has not set does not count against a result that the handler passes on, as to a join.
 	closed := t.clock.Closed
 	if entry.Handled.Kind == form.KindWindow {
-		closed = min(closed, dueKey.At-1)
+		closed = min(closed, dueKey.At-1-entry.Handled.UnsetGrace().Milliseconds())
 	}
 	handler := t.program.due[dueName{entry.Handled.Kind, entry.Handled.Name}]
 	goal := t.clock.Unheld(l.wall)

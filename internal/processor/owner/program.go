@@ -141,6 +141,6 @@ func (p *Program) AddDue(handled tables.Handled, handle DueHandler) error {
 		return fault.Invalid("%s has a handler already", &handled)
 	}
 	p.due[name] = handle
-	p.schema.Handled = append(p.schema.Handled, handled)
+	p.schema.AddHandled(handled)
 	return nil
 }

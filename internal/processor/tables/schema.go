@@ -26,8 +26,8 @@ type Schema struct {
 type Handled struct {
 	Kind   form.Kind
 	Name   string
-	Grace  time.Duration
-	Window Window // zero for a timer
+	Grace  time.Duration // of a window, Schema.AddHandled sets it
+	Window Window        // zero for a timer
 	Fields exactjson.Names
 }
 

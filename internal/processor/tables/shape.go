@@ -12,7 +12,7 @@ import (
 	"github.com/runnelmq/runnel/internal/processor/form"
 )
 
-// Window has the fields of state.Window that say where windows lie.
+// Window has the fields of state.Window that say where windows lie. For the meaning of its Grace, see Schema.graceOf.
 type Window struct {
 	Name                   string
 	Size, Step, Gap, Grace time.Duration
@@ -38,9 +38,9 @@ func (w Window) Validate() error {
 	}
 	var mistake string
 	switch {
-	case min(w.Size, w.Step, w.Gap, w.Grace) < 0:
-		mistake = "a negative Size, Step, Gap or Grace"
-	case w.Size%time.Millisecond != 0, w.Step%time.Millisecond != 0, w.Gap%time.Millisecond != 0, w.Grace%time.Millisecond != 0:
+	case min(w.Size, w.Step, w.Gap) < 0:
+		mistake = "a negative Size, Step or Gap"
+	case w.Size%time.Millisecond != 0, w.Step%time.Millisecond != 0, w.Gap%time.Millisecond != 0, max(w.Grace, 0)%time.Millisecond != 0:
 		mistake = "a Size, Step, Gap or Grace that is not whole milliseconds"
 	case w.Months < 0 || w.Months > maxMonths:
 		mistake = fmt.Sprintf("Months below 0 or above %d", maxMonths)

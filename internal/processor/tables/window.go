@@ -17,8 +17,9 @@ import (
 type windowKind struct {
 	Window
 	shapeKey, shape string
-	fitsOpen        bool // see checkZone
-	hasWarned       bool // see canRollUp
+	grace           time.Duration // see Schema.graceOf
+	fitsOpen        bool          // see checkZone
+	hasWarned       bool          // see canRollUp
 }
 
 // windowKind validates a window, and returns its cached windowKind. If the window is not valid, it fails the call and returns nil.
@@ -30,7 +31,7 @@ func (c *Writing) windowKind(w Window) *windowKind {
 		c.Reading.Fail(err)
 		return nil
 	}
-	k := &windowKind{Window: w, shapeKey: form.ShapeKey(w.Name), shape: w.shape()}
+	k := &windowKind{Window: w, shapeKey: form.ShapeKey(w.Name), shape: w.shape(), grace: c.state.schema.graceOf(w)}
 	if err := c.checkZone(k); err != nil {
 		c.Reading.Fail(err)
 		return nil
@@ -167,7 +168,7 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 	// A window is open if its end is after this.
 	latestClosed := c.latestClosed(k)
 	if c.closed != form.None {
-		latestClosed = max(latestClosed, c.closed-w.Grace.Milliseconds())
+		latestClosed = max(latestClosed, c.closed-k.grace.Milliseconds())
 	}
 
 	if w.Gap > 0 {
@@ -185,7 +186,7 @@ func (c *Writing) Add(w Window, key string, at time.Time, update Updater) (isLat
 // last window of a day, whose total would be wrong by then.
 func (c *Writing) canRollUp(k *windowKind, at int64) bool {
 	from := c.closing.Handled
-	if k.Grace < from.Grace {
+	if k.grace < from.Grace-from.UnsetGrace() {
 		c.Reading.Fail(fault.Invalid("%s gets the results of %s, so it needs at least the same Grace, %v",
 			describe(form.KindWindow, k.Name), from, from.Grace))
 		return false
@@ -200,7 +201,7 @@ func (c *Writing) canRollUp(k *windowKind, at int64) bool {
 		logger.Warn("a window gets the results of windows that do not end with it, so one of them will count in the wrong window, "+
 			"or be late and stop the processor; give both the same Location, and sizes that fit",
 			"window", k.Name, "ends_at", form.FormatTime(end), "from", from.Name)
-	case from.Window.Gap > 0 && at+k.Grace.Milliseconds() < c.closing.end-1+from.Grace.Milliseconds():
+	case from.Window.Gap > 0 && at+k.grace.Milliseconds() < c.closing.end-1+from.Grace.Milliseconds():
 		k.hasWarned = true
 		logger.Warn("a window gets the results of sessions, and one that outlasts it will be late and stop the processor; add them at "+
 			"their End, or raise the window's Grace by the longest session", "window", k.Name, "from", from.Name)
