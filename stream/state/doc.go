@@ -70,7 +70,8 @@
 // # Instances without handlers
 //
 // A script can use a service's Name without any handler, to call Update or Erase. It leaves the clock alone, and with it the keys that
-// expire by that clock. A timer that it sets fires by the service's clock, so it is late if that clock is behind.
+// expire by that clock. It does not know the service's backlog, so its Update sees the key of an earlier Update after its Keep, until the
+// service has deleted it. A timer that it sets fires by the service's clock, so it is late if that clock is behind.
 //
 // # Where the state is
 //

@@ -13,10 +13,11 @@ type Table[V any] struct {
 	// Name has 1 to 255 bytes. Tables, windows and timers each have their own names.
 	Name string
 	// Keep is how long a key stays after its last Put; 0: for ever. After the Put of a handler, it counts by the processor's clock,
-	// rounded up to a whole second. After that of an Update, it counts by the wall clock, as with WallClock. A change of Keep applies
-	// to the keys that are written after it.
+	// rounded up to a whole second. After that of an Update, it counts by the wall clock, and a View goes by that alone. Handlers and
+	// Update then see the key until the next whole second, and until the input that was stored by then has been handled. A change of Keep
+	// applies to the keys that are written after it.
 	Keep time.Duration
-	// WallClock makes Keep count by the wall clock after a handler's Put too, to the millisecond, as for a login code. No read returns
+	// WallClock makes Keep count by the wall clock alone after any Put, to the millisecond, as for a login code. No read returns
 	// a key after that, wherever the processor's clock is. A change applies to the keys that are written after it.
 	WallClock bool
 	// Codec encodes the values; nil: JSON. See Values in the package's doc.

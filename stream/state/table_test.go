@@ -14,6 +14,7 @@ import (
 	"github.com/runnelmq/runnel/internal/test/kit"
 	"github.com/runnelmq/runnel/stream"
 	"github.com/runnelmq/runnel/stream/state"
+	"github.com/runnelmq/runnel/stream/streamtest"
 )
 
 // A table is a sorted map, whether its keys are committed, on their way or written by the running call, and failed calls leave nothing.
@@ -268,5 +269,91 @@ func TestKeepByTheWallClock(t *testing.T) {
 			kit.Eq(r, "the code is valid", isValid, false)
 		})
 		kit.Eq(r, "format", r.format(), form.TimeFormat)
+	})
+}
+
+var holds = state.Table[int64]{Name: "holds", Keep: 10 * time.Minute}
+
+// paying prints for each event whether a table has its key.
+func paying(table state.Table[int64]) func(p *state.Processor) {
+	return func(p *state.Processor) {
+		events.Handle(p, func(_ ctxType, tx *state.Tx, e record) error {
+			_, isHeld := table.Get(tx, e.Key)
+			out.Produce(tx, "", fmt.Sprint(e.Value.N, " ", isHeld))
+			return nil
+		})
+	}
+}
+
+func (in *instance) updateSees(table state.Table[int64], key string) (isThere bool) {
+	in.mustUpdate(func(tx *state.Tx) { _, isThere = table.Get(tx, key) })
+	return isThere
+}
+
+// A payment that was stored in time finds the hold of an Update, however late it is handled. A later payment does not, and with WallClock
+// none does.
+func TestKeyOfAnUpdateWaitsForTheBacklog(t *testing.T) {
+	for _, isByWall := range []bool{false, true} {
+		t.Run(fmt.Sprint("WallClock ", isByWall), func(t *testing.T) {
+			everywhere(t, func(r *rig) {
+				table := holds
+				table.WallClock = isByWall
+				p := r.start(paying(table))
+				p.mustUpdate(func(tx *state.Tx) { table.Put(tx, "seat", 1) })
+				p.stop()
+				kit.Advance(time.Minute)
+				r.send("seat", 1)
+				kit.Advance(14 * time.Minute)
+				r.send("seat", 2)
+				kit.Advance(6 * time.Minute)
+
+				// A script leaves the key to the service, and so does a service that is stuck.
+				for _, program := range []func(*state.Processor){
+					func(*state.Processor) {},
+					func(p *state.Processor) {
+						events.Handle(p, func(ctxType, *state.Tx, record) error { return errBroken })
+					},
+				} {
+					p = r.start(program)
+					kit.Eq(r, "an Update sees it at once", p.updateSees(table, "seat"), !isByWall)
+					kit.Advance(2 * time.Second)
+					kit.Eq(r, "an Update sees it", p.updateSees(table, "seat"), !isByWall)
+					p.wantTable(table, "")
+					p.stop()
+				}
+
+				p = r.start(paying(table))
+				r.settle()
+				r.wantOut(fmt.Sprint("1 ", !isByWall), "2 false")
+				kit.Eq(r, "an Update sees it at last", p.updateSees(table, "seat"), false)
+			})
+		})
+	}
+}
+
+// Without a backlog the key goes on time, though no record shows that, and a record with an old Timestamp does not bring it back.
+func TestKeyOfAnUpdateGoesOnTimeWithoutABacklog(t *testing.T) {
+	everywhere(t, func(r *rig) {
+		r.config.Idle = -1
+		p := r.start(paying(holds))
+		p.mustUpdate(func(tx *state.Tx) { holds.Put(tx, "seat", 1) })
+		kit.Advance(holds.Keep - time.Second)
+		kit.Eq(r, "before its time", p.updateSees(holds, "seat"), true)
+		kit.Advance(2 * time.Second)
+		kit.Eq(r, "after its time", p.updateSees(holds, "seat"), false)
+		streamtest.ProduceRecords(r, r.eng, events.Topic, stream.Record{Key: []byte("seat"), Value: []byte(`{"N":1}`), Timestamp: yesterday})
+		r.settle()
+		r.wantOut("1 false")
+	})
+}
+
+// A processor without inputs has nothing to wait for.
+func TestKeyOfAnUpdateWithoutInputs(t *testing.T) {
+	onEngine(t, func(r *rig) {
+		p := r.start(func(*state.Processor) {})
+		kit.Advance(time.Millisecond)
+		p.mustUpdate(func(tx *state.Tx) { holds.Put(tx, "seat", 1) })
+		kit.Advance(holds.Keep)
+		kit.Eq(r, "it is there", p.updateSees(holds, "seat"), false)
 	})
 }

@@ -58,6 +58,7 @@ type procOracle struct {
 	hasRecord bool     // until then, the wall clock stands in for the clock
 	clock     int64    // the latest that a handler has seen
 	fired     int64    // the latest time of a window or a timer that has fired
+	expired   int64    // the latest time of an Update's key that a call has found gone
 	mayExpire int64    // keys up to this time may have expired
 	closedEnd [4]int64 // by window, the latest end of one that has closed
 }
@@ -249,6 +250,7 @@ func (o *procOracle) checkRecord(c procCall) {
 	o.require(c.Now >= e.countsAt, "clock: it is behind the record, which counts at %d", e.countsAt)
 	o.require(o.nextDue().at > e.countsAt, "order: %+v is due before the record", o.nextDue())
 	o.require(o.fired <= o.storedBy(c.ID), "early: the clock has reached %d while the record was waiting", o.fired)
+	o.require(o.expired <= o.storedBy(c.ID), "early: the key of an Update has expired at %d while the record was waiting", o.expired)
 }
 
 func (o *procOracle) storedBy(id string) int64 { return cmp.Or(o.notes.storedBy[id], math.MaxInt64) }
@@ -300,7 +302,7 @@ func (o *procOracle) checkDue(c procCall) {
 
 	o.fired = max(o.fired, turn.at)
 	for in := range o.tables {
-		o.tables[in] = slices.DeleteFunc(o.tables[in], func(item procItem) bool { return item.End < turn.at })
+		o.tables[in] = slices.DeleteFunc(o.tables[in], func(item procItem) bool { return !item.isByWall && item.End < turn.at })
 	}
 }
 
@@ -343,9 +345,12 @@ func (o *procOracle) scan(c procCall, s procStep) (want []procItem) {
 		seen := procItem{Key: item.Key, Value: item.Value}
 		switch {
 		case item.Key < s.Key, s.Verb == procGet && item.Key > s.Key:
-		case item.isByWall && item.End <= c.Wall:
+		case item.isByWall && item.End <= c.Wall && c.Kind == procView:
+		case item.isByWall && item.End <= c.Wall && !slices.Contains(s.Got, seen):
 			procRemove(&o.tables[s.In], item.Key)
-		case item.End <= max(c.Now, o.mayExpire) && !slices.Contains(s.Got, seen):
+			o.expired = max(o.expired, item.End)
+			o.require(c.Kind != procRecord || item.End <= o.storedBy(c.ID), "early: the key of an Update has not waited for the record")
+		case !item.isByWall && item.End <= max(c.Now, o.mayExpire) && !slices.Contains(s.Got, seen):
 			procRemove(&o.tables[s.In], item.Key)
 		default:
 			want = append(want, seen)

@@ -18,6 +18,10 @@ type Entry struct {
 	Value []byte
 }
 
+// Lingers reports whether a key that expires by the wall clock stays for the processor's calls until the input that was stored by then has
+// been handled. Only such an entry is listed after its time.
+func (e Entry) Lingers() bool { return e.IsByWall && e.Listed > e.Due }
+
 // The first byte of an encoded entry.
 const (
 	plainEntry = 0 // the value follows

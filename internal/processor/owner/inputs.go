@@ -2,6 +2,7 @@ package owner
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/base/sabotage"
@@ -81,6 +82,7 @@ func (in *inputs) add(r *record, wall int64) {
 		r.merged.IsTimeless = false
 	}
 	r.merged.SeenAt = p.growth.seenAt(r.Offset, wall)
+	r.storedAfter = max(p.merged.Checked.Wall, min(r.merged.Timestamp, r.merged.SeenAt))
 	p.bytes += r.size()
 	in.bytes += r.size()
 	p.fetched = r.Offset + 1
@@ -106,6 +108,20 @@ func (in *inputs) earliest() *record {
 		return nil
 	}
 	return in.partitions[index].first
+}
+
+// hasHandledAllBy reports whether the records that were stored before a wall time are known to be handled. Without partitions it cannot
+// tell, since the inputs are another program's.
+func (in *inputs) hasHandledAllBy(wall int64) bool {
+	if next := in.earliest(); next != nil && next.storedAfter < wall { // behind a backlog, that spares the look at each partition
+		return false
+	}
+	return len(in.partitions) > 0 && !slices.ContainsFunc(in.partitions, func(p *partition) bool {
+		if p.first != nil {
+			return p.first.storedAfter < wall
+		}
+		return p.merged.Checked.Wall < wall
+	})
 }
 
 // take moves past the earliest record. It needs term.mu.

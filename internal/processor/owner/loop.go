@@ -125,6 +125,7 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 	l.logClockAhead(began)
 	l.merge.NoteWall(began)
 	l.followDrain()
+	t.state.AwaitsInput = t.clock.AwaitsInput()
 	l.wall = began
 	for steps := 0; steps < turnSteps && l.wall-began < turnMillis; steps++ {
 		need, err = l.step(ctx, l.wall)
@@ -140,11 +141,11 @@ func (l *loop) takeTurn(ctx context.Context) (need *watermark.Step, err error) {
 
 // step handles the next record, or one thing that is due before it. If it can do neither, it returns what it needs.
 func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
-	expiry, err := l.term.state.NextByWall()
+	expiry, awaitsInput, err := l.term.state.NextByWall()
 	if err != nil {
 		return nil, err
 	}
-	if expiry.At <= wall {
+	if expiry.At <= wall && (!awaitsInput || l.term.inputs.hasHandledAllBy(expiry.At)) {
 		return nil, l.fire(ctx, expiry, wall)
 	}
 	first, due, err := l.findDue()
@@ -166,7 +167,11 @@ func (l *loop) step(ctx context.Context, wall int64) (*watermark.Step, error) {
 		return nil, nil
 	default:
 		l.term.wake = wakePlan{onClock: first.At, onWall: expiry.At, isBlocked: len(next.Awaited) > 0 || due.LacksHandler}
-		next.WakeAt = min(next.WakeAt, expiry.At)
+		if expiry.At > wall {
+			next.WakeAt = min(next.WakeAt, expiry.At)
+		} else {
+			next = l.merge.AlsoFetchEnds(next, expiry.At)
+		}
 		return new(next), nil
 	}
 }

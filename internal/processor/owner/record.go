@@ -28,6 +28,8 @@ type record struct {
 	next      *record // in the partition
 	merged    watermark.Record
 	prepared  prepared
+	// storedAfter is a wall time by which the record was not yet in its partition. Its Timestamp counts as such a time.
+	storedAfter int64
 
 	// decode sets these, and merged.At, once all earlier events of its partition have been handled.
 	decoded    Decoded // nil after an attempt, which may have changed the value

@@ -99,6 +99,7 @@ func (o *owner) loadTerm(ctx context.Context) (*term, error) {
 		return nil, err
 	}
 	t.state.IsDraining = t.clock.Drain != ""
+	t.state.AwaitsInput = t.clock.AwaitsInput()
 	o.store.Show(true)
 	return t, nil
 }

@@ -139,6 +139,6 @@ func (t *term) update(ctx context.Context, fn func(context.Context, *Call) error
 
 // outdatesWake reports whether the loop may have something to do before it wakes. It needs mu.
 func (t *term) outdatesWake() bool {
-	expiry, err := t.state.NextByWall() // the loop handles the error
+	expiry, _, err := t.state.NextByWall() // the loop handles the error
 	return err != nil || t.wake.isBlocked || expiry.At < t.wake.onWall || t.state.EarliestAdded() < t.wake.onClock
 }

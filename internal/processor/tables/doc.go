@@ -10,7 +10,8 @@
 //
 // # Invariants
 //
-//   - An entry with a due time has exactly one due key, at that time or earlier. Only a timer that was set during a drain has none.
+//   - An entry with a due time has exactly one due key, at that time or earlier, or 1 ms later if it lingers. Only a timer that
+//     was set during a drain has none.
 //   - The workspace keeps the changes of the open batch and of the one before, which the cache may not have yet.
 //   - A window that has closed is never opened again, whatever its Grace becomes.
 //

@@ -147,13 +147,17 @@ func (s *State) LastDue() (int64, error) {
 	return last, nil
 }
 
-// NextByWall returns the first due key of an entry that expires by the wall clock. Its At is the wall time at which to Take it.
-func (s *State) NextByWall() (DueKey, error) {
+// NextByWall returns the first due key of an entry that expires by the wall clock. Its At is the wall time at which to Take it. With
+// awaitsInput, the input that was stored by then must be handled first.
+func (s *State) NextByWall() (first DueKey, awaitsInput bool, _ error) {
 	first, err := s.due.byWall.first(s.work)
-	if first.At != form.Never {
-		first.At = roundExpiry(first.At)
+	if first.At == form.Never || err != nil {
+		return first, false, err
 	}
-	return first, err
+	stored, err := s.work.peek(first.key)
+	entry, _ := form.ParseEntry(stored) // the list has just checked it
+	first.At = roundExpiry(min(first.At, entry.Due))
+	return first, s.AwaitsInput && entry.Lingers(), err
 }
 
 // MayHaveTimers reports false if no timer that has a handler is set.

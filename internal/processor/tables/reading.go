@@ -25,6 +25,8 @@ type source struct {
 	state   cache.Reader
 	lookups cache.Reader
 	fields  form.Fields
+	// AwaitsInput says that the state has inputs, for which keys linger; see form.Entry.Lingers. It is false in a view.
+	AwaitsInput bool
 	// These are nil in a view.
 	work        *workspace
 	windows     map[string]*windowKind // by name
@@ -114,8 +116,10 @@ func (r *Reading) key(kind form.Kind, name, key string) string {
 	return r.work.intern(form.AppendKey(make([]byte, 0, form.UsualKeyBytes), kind, name, key))
 }
 
-// hasExpired reports whether an entry only waits to be deleted.
-func (r *Reading) hasExpired(e form.Entry) bool { return e.IsByWall && e.Due <= r.wallClock() }
+// hasExpired reports whether an entry only waits to be deleted. One that lingers may be there for calls until it is deleted.
+func (r *Reading) hasExpired(e form.Entry) bool {
+	return e.IsByWall && e.Due <= r.wallClock() && !(r.AwaitsInput && e.Lingers())
+}
 
 // wallClock returns the same time throughout a view or a call, so that no key vanishes between two reads.
 func (r *Reading) wallClock() int64 {

@@ -89,7 +89,8 @@ func (c *Writing) canWrite(kind form.Kind, name, key string) bool {
 	return c.Reading.err == nil
 }
 
-// Put sets a table's key, which expires after keep unless that is 0. With isByWall or IsUpdate, keep counts by the wall clock.
+// Put sets a table's key, which expires after keep unless that is 0. With isByWall or IsUpdate, keep counts by the wall clock. With
+// only IsUpdate, the key lingers.
 func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value []byte) {
 	if keep < 0 {
 		c.Reading.Fail(fault.Invalid("Keep of %s is %v", describe(form.KindTable, name), keep))
@@ -102,6 +103,9 @@ func (c *Writing) Put(name, key string, keep time.Duration, isByWall bool, value
 	case keep > 0 && (isByWall || c.IsUpdate):
 		entry.Due = c.Reading.wallClock() + max(keep.Milliseconds(), 1)
 		entry.IsByWall = true
+		if !isByWall {
+			entry.Listed = entry.Due + 1
+		}
 		c.state.hasUsedWall = true
 	case keep > 0:
 		entry.Due = roundExpiry(c.now + keep.Milliseconds())
@@ -153,6 +157,7 @@ func (c *Writing) put(key string, entry form.Entry) {
 		c.state.warnOfGrowth(key, len(entry.Value))
 	}
 	switch {
+	case entry.Lingers():
 	case c.state.IsDraining && form.KindOf(key) == form.KindTimer && !form.IsOfJoin(key): // a join ends as a window does
 		entry.Listed = form.Never
 	case c.state.IsDraining && sabotage.On(sabotage.DrainSkipsRollUps):

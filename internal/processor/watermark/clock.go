@@ -36,6 +36,9 @@ func (c *Clock) AwaitsFirstRecord() bool {
 	return c.Role == Reader && c.LastRecord == form.None && c.Drain == ""
 }
 
+// AwaitsInput reports whether there may be input that this or another program has yet to handle.
+func (c *Clock) AwaitsInput() bool { return !c.isWall() && !c.Drain.IsOver() }
+
 // isWall reports whether the wall clock moves the clock.
 func (c *Clock) isWall() bool { return c.Role == Ticker || c.Role == Ledger }
 

@@ -174,6 +174,16 @@ func (m *Merge) waitUntil(until, wall int64) Step {
 	return step
 }
 
+// AlsoFetchEnds returns a step of Wait or FetchEnds that also leads to ends from a wall time that has come. While a record waits, it
+// changes nothing: either that record is older, or the ends have been fetched since it came.
+func (m *Merge) AlsoFetchEnds(step Step, wall int64) Step {
+	if m.head() == nil && m.starved.checked.Wall < wall {
+		step.Action = FetchEnds
+		step.Ends.Wall = max(step.Ends.Wall, wall)
+	}
+	return step
+}
+
 // waitWithoutRecords returns the next step towards what is due first.
 func (m *Merge) waitWithoutRecords(due Due, wall int64) Step {
 	_, delayed := m.lagging(due.First)
