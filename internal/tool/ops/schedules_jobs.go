@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/runnelmq/runnel/internal/backend"
+	"github.com/runnelmq/runnel/internal/base/exactjson"
 	"github.com/runnelmq/runnel/internal/client"
 	"github.com/runnelmq/runnel/internal/kafka"
 	"github.com/runnelmq/runnel/internal/queue/records"
@@ -120,7 +120,7 @@ func (r *recurring) key() []byte {
 func (r *recurring) hasSent(job *stream.Job) bool {
 	_, isTick := cron.Tick(job.Record)
 	hasOtherValue := slices.ContainsFunc(job.Headers, func(h stream.Header) bool { return h.Key == records.HeaderRound })
-	return isTick && (r.Key == nil || r.isIDOfTick(job.ID) || hasOtherValue || bytes.Equal(job.Value, r.Value))
+	return isTick && (r.Key == nil || r.isIDOfTick(job.ID) || hasOtherValue || exactjson.IsSame(job.Value, r.Value))
 }
 
 // isIDOfTick reports whether SkipIfOpen has given the id to a tick of this schedule.
