@@ -185,8 +185,19 @@ type Consumer interface {
 	// Unsubscribe clears the subscription or assignment.
 	Unsubscribe() error
 	// Seek sets the position of an assigned partition. The offset need not exist; the reset policy applies at the next
-	// poll.
+	// poll. For a position that you have stored, use SeekToBookmark.
 	Seek(tp TopicPartition, offset int64) error
+	// Bookmark returns the position after a record that this consumer has just delivered, for you to store. It is up to 64 characters,
+	// which are safe in a URL or an HTTP header, and every later release reads it.
+	Bookmark(r Record) string
+	// SeekToBookmark moves an assigned partition to a result of Bookmark. If the partition has lost that record, as after a restore, or
+	// if its topic was created again, it returns a *LostError and does not move. A record that retention or compaction has removed is not
+	// lost. The bookmark may also be an offset in decimal, which is not checked, or "" for offset 0.
+	//
+	// Once a partition has had either call, a later loss pauses it, and a poll returns a *LostError.
+	//
+	// Errors: also ErrNotAssigned; ErrInvalidConfig for any other text.
+	SeekToBookmark(ctx context.Context, tp TopicPartition, bookmark string) error
 	// SeekToTime moves each partition to its first record at or after t, or to its end if there is no such record. Without tps it
 	// moves all assigned partitions.
 	SeekToTime(ctx context.Context, t time.Time, tps ...TopicPartition) error

@@ -98,6 +98,7 @@ type consumer struct {
 		crashed        bool // see abandonLastPoll
 		hasPolled      bool // the unfinished records are from Poll, and not from a loop
 		oldStarts      client.OldStarts
+		bookmarks      client.Bookmarks
 		subscribedEnds subscribedEnds
 		oldestCommits  map[meta.TopicID]int64 // see oldestCommit; nil: not read since the assignment has changed
 		releaseOffsets func()                 // see holdOffsets

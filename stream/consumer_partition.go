@@ -205,7 +205,7 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int
 		return n, nil
 	}
 	// retention may overtake the new position too
-	for at := int64(-1); n == 0 && errors.Is(err, kafka.ErrOffsetOutOfRange) && pc.next != at; {
+	for at := int64(-1); n == 0 && needsReset(err) && pc.next != at; {
 		at = pc.next
 		if err = c.resetOutOfRange(pc, err); err == nil {
 			n, err = c.readPartition(pc, dst, room, first)
@@ -229,6 +229,12 @@ func (c *consumer) readOrReset(pc *partitionConsumer, dst *pollBuffer, room *int
 		return 0, err // deliver other partitions' records first; the next poll gets the error again
 	}
 	return 0, c.suspend(pc, err)
+}
+
+// needsReset reports whether the reset policy decides what follows an error. It does not for a loss before a bookmark.
+func needsReset(err error) bool {
+	_, isLost := errors.AsType[*LostError](err)
+	return errors.Is(err, kafka.ErrOffsetOutOfRange) && !isLost
 }
 
 // readPartition decodes the available records into the free part of buf. The n records are valid even with an error. room is the
@@ -333,6 +339,9 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 	pc.closeCursor()
 	if pc.handle != nil {
 		if validEnd := handle.ValidUpTo(pc.handle); pc.position > validEnd {
+			if err := c.mu.bookmarks.CheckCut(pc.tp, pc.position, validEnd); err != nil {
+				return err
+			}
 			c.e.b.Offsets.ReportClamped(c.c.Group, pc.tp, pc.position, validEnd)
 			pc.lost.from, pc.lost.to = validEnd, pc.position
 			pc.moveTo(validEnd, -1)
@@ -342,13 +351,18 @@ func (c *consumer) refreshLogHandle(pc *partitionConsumer) error {
 			pc.seeks++
 		}
 	}
+	c.useLogHandle(pc, handle)
+	return nil
+}
+
+// useLogHandle ties the position to a log. The cursor is closed.
+func (c *consumer) useLogHandle(pc *partitionConsumer, handle *broker.LogHandle) {
 	pc.handle = handle
 	pc.checkAlways = false
 	pc.aborts = log.AbortFilter{}
 	if c.readsMarkers {
 		pc.markers = &log.MarkerFilter{PresumesAborts: !c.forProcessor}
 	}
-	return nil
 }
 
 // nextBatch loads the next visible batch that holds records, if there is one. The poll takes up to wanted records.

@@ -137,6 +137,9 @@ func (c *consumer) startAtAssignedEnd(pc *partitionConsumer) error {
 
 // startWithoutOffset sets the first position in a partition for which the group has committed nothing; c.mu is held.
 func (c *consumer) startWithoutOffset(pc *partitionConsumer) error {
+	if err := c.mu.bookmarks.CheckLog(pc.tp, pc.logName()); err != nil {
+		return err
+	}
 	if c.c.Reset == ResetDefault {
 		return c.startAtOldest(pc)
 	}

@@ -233,6 +233,13 @@ func (c *TypedConsumer[K, V]) CommitRecords(ctx context.Context, rs ...TypedReco
 	return c.Consumer.CommitRecords(ctx, raw...)
 }
 
+// Bookmark returns the position after a record; see Consumer.Bookmark.
+func (c *TypedConsumer[K, V]) Bookmark(r TypedRecord[K, V]) string {
+	return c.Consumer.Bookmark(Record{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch, Timestamp: r.Timestamp,
+	})
+}
+
 // Batches is like Consumer.Batches, but decodes the records. Records that cannot be decoded are left out of their slice and
 // yielded after it, each as a *DecodeError.
 func (c *TypedConsumer[K, V]) Batches(

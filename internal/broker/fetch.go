@@ -45,7 +45,11 @@ func (f *LogHandle) allEpochStarts() ([]epochStart, error) {
 // lost.
 func (f *LogHandle) EpochEnd(epoch int32) (int64, error) {
 	all, err := f.allEpochStarts()
-	later := slices.DeleteFunc(all, func(e epochStart) bool { return e.epoch <= epoch })
+	// A read-only log begins no epoch, and grows with its writer's.
+	later := slices.DeleteFunc(all, func(e epochStart) bool { return e.epoch <= epoch || e.epoch == anyEpoch })
+	if f.p.b.o.ReadOnly {
+		f.refreshNow()
+	}
 	return min(minOffset(later), f.EndOffset()), err
 }
 

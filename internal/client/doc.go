@@ -14,6 +14,8 @@
 //	queue_deadline.go the context that ends after MaxRunTime
 //	queue_life.go     how Queue.Close stops the calls of Run
 //	grace.go          the time of a Close whose context has ended
+//	bookmark.go       positions that a program stores, and their check against a log
+//	logger_private.go what stays out of the log
 //	catchup.go        reading partitions up to their ends
 //	callbacks.go      interceptors and callbacks that panic
 //	spans.go          where the records are on which something has failed

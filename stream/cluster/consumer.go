@@ -58,6 +58,7 @@ type consumer struct {
 		needsPositions bool                   // some may have no position
 		fetching       map[int32]bool         // by leader
 		sessions       map[int32]fetchSession // by leader; a running fetch works on a copy
+		bookmarks      client.Bookmarks
 
 		polls         int // the number of running polls
 		lastPoll      time.Time

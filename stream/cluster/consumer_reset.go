@@ -123,7 +123,9 @@ func (c *consumer) planReset(pc *partitionConsumer, search *positionSearch) {
 	isFirst := !pc.outOfRange
 	isGone := pc.outOfRange && pc.skip.Removed() > 0
 	wantsOldest := (isGone && c.config.Reset != stream.ResetLatest) || (isFirst && c.config.Reset == stream.ResetDefault)
-	switch {
+	switch lost := c.mu.bookmarks.CheckLog(tp, pc.logName()); {
+	case isFirst && lost != nil:
+		c.fail(pc, lost)
 	case c.config.Reset == stream.ResetNone:
 		c.fail(pc, kafka.ErrNoOffset)
 	case s.metadata.leader(tp) < 0:

@@ -182,11 +182,15 @@ func (c *consumer) confirmOutOfRange(ctx context.Context, parts []*partitionFetc
 	}
 }
 
-// truncate moves the position back to the end of the surviving records, whatever the reset policy. The engine does the same. mu is
-// held.
+// truncate moves the position back to the end of the surviving records, whatever the reset policy, unless the partition has a
+// bookmark. The engine does the same. mu is held.
 func (c *consumer) truncate(pc *partitionConsumer, end int64) {
 	if pc.position <= end { // only records that were fetched ahead are lost
 		c.discard(pc)
+		return
+	}
+	if err := c.mu.bookmarks.CheckCut(pc.tp, pc.position, end); err != nil {
+		c.fail(pc, err)
 		return
 	}
 	c.client.options.Logger.Warn("the log has lost records that were read; continuing after the last surviving record",

@@ -384,6 +384,11 @@ func (c *consumer) Seek(tp stream.TopicPartition, offset int64) error {
 	return c.Consumer.Seek(tp, offset)
 }
 
+func (c *consumer) SeekToBookmark(ctx context.Context, tp stream.TopicPartition, bookmark string) error {
+	defer c.seek("SeekToBookmark")()
+	return c.Consumer.SeekToBookmark(ctx, tp, bookmark)
+}
+
 func (c *consumer) SeekToTime(ctx context.Context, t time.Time, tps ...stream.TopicPartition) error {
 	defer c.seek("SeekToTime")()
 	return c.Consumer.SeekToTime(ctx, t, tps...)

@@ -22,7 +22,7 @@ import (
 )
 
 const projectionSchema = `
-CREATE TABLE offsets (part int PRIMARY KEY, next bigint);
+CREATE TABLE bookmarks (part int PRIMARY KEY, latest text, previous text);
 CREATE TABLE sales (value text)`
 
 // project is the projection of examples/offsets.md. It is tested in this module, which has the drivers.
@@ -34,48 +34,48 @@ func project(ctx context.Context, client stream.Client, db *sql.DB) error {
 		return err
 	}
 	defer c.Close(ctx)
-	positions := map[int32]int64{} // what this run has last seen in the table
+	marks := map[int32]string{} // what this run has last seen in the table
 	for _, tp := range c.Assignment() {
-		var next int64
-		row := db.QueryRowContext(ctx, "SELECT coalesce(max(next), 0) FROM offsets WHERE part = $1", tp.Partition)
-		if err := row.Scan(&next); err != nil {
+		var mark string
+		row := db.QueryRowContext(ctx, "SELECT coalesce(max(latest), '') FROM bookmarks WHERE part = $1", tp.Partition)
+		if err := row.Scan(&mark); err != nil {
 			return err
 		}
-		if err := c.Seek(tp, next); err != nil {
+		if err := c.SeekToBookmark(ctx, tp, mark); err != nil {
 			return err
 		}
-		positions[tp.Partition] = next
+		marks[tp.Partition] = mark
 	}
 	for records, err := range c.Batches(ctx, 500, 0) {
 		if err != nil {
 			return err
 		}
-		if err := storeBatch(ctx, db, positions, records); err != nil {
+		if err := storeBatch(ctx, db, c, marks, records); err != nil {
 			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// storeBatch writes the rows of the records and their offsets in one transaction.
-func storeBatch(ctx context.Context, db *sql.DB, positions map[int32]int64, records []stream.Record) error {
+// storeBatch writes the rows of the records and their bookmarks in one transaction.
+func storeBatch(ctx context.Context, db *sql.DB, c stream.Consumer, marks map[int32]string, records []stream.Record) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
-	const advance = `INSERT INTO offsets VALUES ($1, $2)
-		ON CONFLICT (part) DO UPDATE SET next = offsets.next + $2 RETURNING next`
+	const advance = `INSERT INTO bookmarks VALUES ($1, $2, '')
+		ON CONFLICT (part) DO UPDATE SET previous = bookmarks.latest, latest = $2 RETURNING previous`
 	for _, r := range records {
-		var next int64
-		step := r.Offset + 1 - positions[r.Partition]
-		if err := tx.QueryRowContext(ctx, advance, r.Partition, step).Scan(&next); err != nil {
+		var previous string
+		mark := c.Bookmark(r)
+		if err := tx.QueryRowContext(ctx, advance, r.Partition, mark).Scan(&previous); err != nil {
 			return err
 		}
-		if next != r.Offset+1 { // a second instance has run, or the database has lost commits
-			return errors.New("the stored offset has changed")
+		if previous != marks[r.Partition] { // a second instance has run, or the database has lost commits
+			return errors.New("the stored bookmark has changed")
 		}
-		positions[r.Partition] = next
+		marks[r.Partition] = mark
 		if _, err := tx.ExecContext(ctx, "INSERT INTO sales VALUES ($1)", string(r.Value)); err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func placeOrders(ctx context.Context, c stream.Client, start int) error {
 // projection is a world with the topic and the tables of project.
 type projection struct{ *world }
 
-const offsetChanged = "the stored offset has changed"
+const bookmarkChanged = "the stored bookmark has changed"
 
 var firstOrders = stream.TopicPartition{Topic: "orders"}
 
@@ -293,14 +293,16 @@ func TestProjectionReadsAddedPartitions(t *testing.T) {
 	})
 }
 
-// Both databases take the statements. A run resumes at the stored offset, and a batch that repeats one is rolled back whole.
+// Both databases take the statements. A run resumes at the stored bookmark, and a batch that repeats one is rolled back whole.
 func TestProjectionOnBothDatabases(t *testing.T) {
 	onBoth(t, func(w *world) {
 		p := newProjection(w)
 		p.produce("a", "b")
 		records := streamtest.ReadAll(w.t, w.eng, "orders")
-		kit.Check(w.t, storeBatch(w.t.Context(), w.db, map[int32]int64{}, records[:1]))
-		kit.Contains(w.t, fmt.Sprint(storeBatch(w.t.Context(), w.db, map[int32]int64{}, records)), offsetChanged)
+		c := kit.Must(w.eng.NewConsumer(w.t.Context(), stream.ConsumerConfig{Topics: []string{"orders"}}))(w.t)
+		defer c.Close(w.t.Context())
+		kit.Check(w.t, storeBatch(w.t.Context(), w.db, c, map[int32]string{}, records[:1]))
+		kit.Contains(w.t, fmt.Sprint(storeBatch(w.t.Context(), w.db, c, map[int32]string{}, records)), bookmarkChanged)
 		p.wantSales("a")
 
 		stop := streamtest.Go(w.t, func(ctx context.Context) error {
@@ -325,13 +327,13 @@ func TestProjectionRunsTwice(t *testing.T) {
 		}
 		synctest.Wait()
 		p.produce("a")
-		kit.Contains(w.t, fmt.Sprint(<-ended), offsetChanged)
+		kit.Contains(w.t, fmt.Sprint(<-ended), bookmarkChanged)
 		kit.Is(w.t, <-ended, context.DeadlineExceeded)
 		p.wantSales("a")
 	})
 }
 
-// A restored log gives an error only until it has grown to the stored offset. The guide warns of that.
+// A restored log gives an error, also when it has grown past the bookmark. The guide's remedy then skips no new record.
 func TestProjectionAfterARestore(t *testing.T) {
 	onSQLite(t, func(w *world) {
 		p := newProjection(w)
@@ -341,17 +343,34 @@ func TestProjectionAfterARestore(t *testing.T) {
 		p.catchUp()
 		restore()
 		p.runFor(time.Minute, stream.ErrOffsetOutOfRange)
-		p.produce("missed", "c")
+		p.produce("c", "d")
+		lost, _ := errors.AsType[*stream.LostError](project(w.t.Context(), w.eng, w.db))
+		kit.Eq(w.t, "error", lost, &stream.LostError{TopicPartition: firstOrders, Offset: 2, From: 1})
+		p.wantSales("a", "b")
+
+		w.exec(fmt.Sprintf("UPDATE bookmarks SET latest = '%d'", lost.From))
 		p.catchUp()
-		p.wantSales("a", "b", "c")
+		p.wantSales("a", "b", "c", "d")
+	})
+}
+
+// The changelog's statement turns the offsets of the earlier recipe into bookmarks.
+func TestProjectionContinuesAtBareOffsets(t *testing.T) {
+	onSQLite(t, func(w *world) {
+		p := newProjection(w)
+		p.produce("a", "b")
+		w.exec(`CREATE TABLE offsets (part int PRIMARY KEY, next bigint); INSERT INTO offsets VALUES (0, 1);
+			INSERT INTO bookmarks SELECT part, CAST(next AS text), '' FROM offsets`)
+		p.catchUp()
+		p.wantSales("b")
 	})
 }
 
 // A database that loses commits while the projection runs, as in a failover, stops it. The next run stores those records again.
 func TestProjectionAfterLostCommits(t *testing.T) {
 	for _, loss := range []string{
-		"DELETE FROM sales WHERE value = 'b'; UPDATE offsets SET next = 1",
-		"DELETE FROM sales; DELETE FROM offsets",
+		"DELETE FROM sales WHERE value = 'b'; UPDATE bookmarks SET latest = previous",
+		"DELETE FROM sales; DELETE FROM bookmarks",
 	} {
 		onSQLite(t, func(w *world) {
 			p := newProjection(w)
@@ -363,7 +382,7 @@ func TestProjectionAfterLostCommits(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			w.exec(loss)
 			p.produce("c")
-			kit.Contains(w.t, fmt.Sprint(<-ended), offsetChanged)
+			kit.Contains(w.t, fmt.Sprint(<-ended), bookmarkChanged)
 			p.catchUp()
 			p.wantSales("a", "b", "c")
 		})

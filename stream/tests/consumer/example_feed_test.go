@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strconv"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +20,14 @@ import (
 
 // serveFeed is the feed of examples/offsets.md. It sends a partition as server-sent events.
 func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, tp stream.TopicPartition) error {
+	err := sendEvents(w, req, client, tp)
+	if errors.Is(err, stream.ErrOffsetOutOfRange) { // retention has overtaken the client, or its last record is lost
+		fmt.Fprint(w, "event: gap\ndata: reload\n\n")
+	}
+	return err
+}
+
+func sendEvents(w http.ResponseWriter, req *http.Request, client stream.Client, tp stream.TopicPartition) error {
 	ctx := req.Context()
 	c, err := client.NewConsumer(ctx, stream.ConsumerConfig{Reset: stream.ResetNone})
 	if err != nil {
@@ -29,20 +37,21 @@ func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, t
 	if err := c.Assign(tp); err != nil {
 		return err
 	}
-	if err := seekToEventID(c, tp, req.Header.Get("Last-Event-ID")); err != nil {
+	w.Header().Set("Content-Type", "text/event-stream")
+	if id := req.Header.Get("Last-Event-ID"); id == "" {
+		err = c.SeekToStart(tp)
+	} else {
+		err = c.SeekToBookmark(ctx, tp, id)
+	}
+	if err != nil {
 		return err
 	}
-
-	w.Header().Set("Content-Type", "text/event-stream")
 	for r, err := range c.Records(ctx) {
-		if errors.Is(err, stream.ErrOffsetOutOfRange) {
-			fmt.Fprint(w, "event: gap\ndata: reload\n\n")
-		}
 		if err != nil {
 			return err
 		}
 		data, _ := json.Marshal(string(r.Value)) // a line break would end the field
-		fmt.Fprintf(w, "id: %d\ndata: %s\n\n", r.Offset+1, data)
+		fmt.Fprintf(w, "id: %s\ndata: %s\n\n", c.Bookmark(r), data)
 		if err := http.NewResponseController(w).Flush(); err != nil {
 			return err
 		}
@@ -50,19 +59,10 @@ func serveFeed(w http.ResponseWriter, req *http.Request, client stream.Client, t
 	return ctx.Err()
 }
 
-// seekToEventID moves to the offset in id. A new client has no id, and starts at the oldest record.
-func seekToEventID(c stream.Consumer, tp stream.TopicPartition, id string) error {
-	if id == "" {
-		return c.SeekToStart(tp)
-	}
-	next, err := strconv.ParseInt(id, 10, 64)
-	if err != nil {
-		return err
-	}
-	return c.Seek(tp, next)
-}
-
 const feedGap = "event: gap\ndata: reload\n\n"
+
+// offsetsOnly cuts each id down to the offset with which a bookmark begins.
+var offsetsOnly = regexp.MustCompile(`(?m)^(id: \d+):.*`)
 
 // feedReader keeps the id of its last event, as a browser does.
 type feedReader struct {
@@ -81,7 +81,7 @@ func (f *feedReader) want(eng *stream.Engine, events string) error {
 	err := serveFeed(response, req, eng, stream.TopicPartition{Topic: "news"})
 
 	body := response.Body.String()
-	if body != events {
+	if offsetsOnly.ReplaceAllString(body, "$1") != events {
 		f.t.Errorf("after id %q, the feed sent %q, want %q; it ended with %v", f.lastID, body, events, err)
 	}
 	for line := range strings.SplitSeq(body, "\n") {
@@ -149,7 +149,19 @@ func TestFeedHidesAbortedRecords(t *testing.T) {
 	})
 }
 
-// A value cannot forge an id, an id beyond the end is a gap, and one that is no offset is refused.
+// A client of a topic that was created again is told to reload, although the new topic has its offset.
+func TestFeedReportsANewTopic(t *testing.T) {
+	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
+		reader := feedReader{t: t}
+		streamtest.Produce(t, eng, "news", "a")
+		reader.want(eng, feedEvent(1, "a"))
+		kit.Check(t, eng.Admin().DeleteTopic(t.Context(), "news"))
+		streamtest.Produce(t, eng, "news", "b", "c")
+		reader.want(eng, feedGap)
+	})
+}
+
+// A value cannot forge an id, an id beyond the end is a gap, and one that is neither an offset nor a bookmark is refused.
 func TestFeedWithBadInput(t *testing.T) {
 	streamtest.Run(t, func(t *testing.T, eng *stream.Engine) {
 		reader := feedReader{t: t}
