@@ -10,13 +10,16 @@ import (
 
 // LostError says that a partition has lost records that were read, so that their offsets may belong to other records now. The causes
 // are a restore, a lost machine or replica, a power cut after weak Acks, and a topic that was created again. It matches
-// ErrOffsetOutOfRange. See Consumer.SeekToBookmark. Its fields are:
+// ErrOffsetOutOfRange. See Consumer.SeekToBookmark. Its fields and methods are:
 //
 //	type LostError struct {
 //		TopicPartition
 //		Offset int64 // the position after the last record that was read
 //		From   int64 // where the logs part: the records that were read from there on are lost; -1 if it is not known
 //	}
+//
+//	func (e *LostError) Error() string
+//	func (e *LostError) Unwrap() error // ErrOffsetOutOfRange
 type LostError = kafka.LostError
 
 func (pc *partitionConsumer) logName() client.LogName {

@@ -17,7 +17,7 @@ func TestAliasesListTheirMethodsAndFields(t *testing.T) {
 	aliases := map[string]reflect.Type{
 		"CorruptError": reflect.TypeFor[stream.CorruptError](), "Header": reflect.TypeFor[stream.Header](),
 		"Histogram": reflect.TypeFor[stream.Histogram](), "PartitionState": reflect.TypeFor[stream.PartitionState](),
-		"FullError":      reflect.TypeFor[stream.FullError](),
+		"FullError": reflect.TypeFor[stream.FullError](), "LostError": reflect.TypeFor[stream.LostError](),
 		"TopicPartition": reflect.TypeFor[stream.TopicPartition](), "TxnOutcome": reflect.TypeFor[stream.TxnOutcome](),
 	}
 	declaration := regexp.MustCompile(`(?m)((?:^//.*\n)*)^type ([A-Z]\w*) = `)

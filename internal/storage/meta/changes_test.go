@@ -119,6 +119,7 @@ func TestWritesToPebbleAreKnown(t *testing.T) {
 		"database.go pebbleBatchOf(b).Set", "database.go pebbleBatchOf(b).Delete", "database.go pebbleBatchOf(b).DeleteRange",
 		"isolate.go db.IngestAndExcise", // invalidates
 		"partitions.go db.LogData",      // changes no key
+		"purge.go db.Apply",             // deletes keys that do not exist
 		"snapshot.go db.Ingest",         // into another store
 		"store.go db.Set",               // only without a Recorder
 		"store.go b.b.Set", "store.go b.b.Delete", "store.go b.b.DeleteRange",
