@@ -6,7 +6,7 @@ go 1.27.0
 replace github.com/runnelmq/runnel => ../..
 
 require (
-	github.com/runnelmq/runnel v0.0.0-20270110011755-5c41739fe7df
+	github.com/runnelmq/runnel v0.0.0-20270110122711-de7901b0442c
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0

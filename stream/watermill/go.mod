@@ -7,7 +7,7 @@ replace github.com/runnelmq/runnel => ../..
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/runnelmq/runnel v0.0.0-20270110011755-5c41739fe7df
+	github.com/runnelmq/runnel v0.0.0-20270110122711-de7901b0442c
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 )
