@@ -110,7 +110,11 @@ func (c *Cursor) resume() bool {
 		return false
 	}
 	pos, ok := s.fetchHints.get(c.next - s.base)
-	if !ok || c.openSegment(s) != nil {
+	if !ok {
+		return false
+	}
+	if c.openSegment(s) != nil {
+		c.unrefSegment() // Next tries again, and has the error
 		return false
 	}
 	c.pos, c.due = pos, c.next

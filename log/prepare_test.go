@@ -216,6 +216,33 @@ func TestNamesWithoutAFreeDescriptorInABudget(t *testing.T) {
 	wait(t, l)
 }
 
+// A fetch that continues where the last one has ended fails like any other if it cannot open the file. (F11)
+func TestFetchWithoutAFreeDescriptor(t *testing.T) {
+	e, sim := deferringEnv(t)
+	deferring, files := e.opts, NewFileBudget(4)
+	e.opts = func(o *Options) {
+		deferring(o)
+		o.Files = files
+	}
+	l := e.open()
+	defer l.Abandon()
+	for i := range 2 {
+		mustAppend(t, l, plain(val(i, 10)))
+	}
+	kit.Check(t, l.WaitDurable(t.Context(), 2))
+	fetch := func(from int64) error {
+		_, err := l.Fetch(FetchRequest{From: from, Limit: from + 1, MaxBytes: 1000, Buffer: func(n int) []byte { return make([]byte, n) }})
+		return err
+	}
+	kit.Check(t, fetch(0))
+	files.evict(files.Count())
+	other := kit.Must(sim.Create("other", 0))(t)
+	sim.SetMaxOpen(1)
+	kit.Is(t, fetch(1), syscall.EMFILE)
+	kit.Check(t, other.Close())
+	kit.Check(t, fetch(1))
+}
+
 // The directory is durable before the dirty mark, which would otherwise report it as removed.
 func TestFailedSyncOfTheParent(t *testing.T) {
 	e, sim := deferringEnv(t)
