@@ -44,7 +44,7 @@ const otherUsersRemedy = "to let it in, require a login, or set wire.Options.All
 	"--allow-remote"
 
 // checkUser returns an error unless the client of nc is a process of root or of the server's user. The error is io.EOF if the client has
-// gone, which is no reason for a warning.
+// gone without a request, which is no reason for a warning.
 func checkUser(nc net.Conn) error {
 	local, remote := addrPortOf(nc.LocalAddr()), addrPortOf(nc.RemoteAddr())
 	client, err := findSocket(remote, local)
@@ -57,7 +57,10 @@ func checkUser(nc net.Conn) error {
 		}
 		return fmt.Errorf("the client is no known process of this machine, as when its address is translated; %s", otherUsersRemedy)
 	case !client.isOpen:
-		return io.EOF
+		if n, _ := nc.Read(make([]byte, 1)); n == 0 { // this does not block, since the client can send nothing more
+			return io.EOF
+		}
+		return fmt.Errorf("the client has closed its socket before its user was known, so its requests are dropped; %s", otherUsersRemedy)
 	case client.uid != 0 && client.uid != os.Geteuid():
 		return fmt.Errorf("the client runs as user %d, and the port admits only the server's user and root; %s", client.uid, otherUsersRemedy)
 	}

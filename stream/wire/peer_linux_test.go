@@ -99,8 +99,8 @@ func TestPortKnowsTheUserOfADualStackSocket(t *testing.T) {
 	kit.Eq(t, "answered", isAnswered(socket), true)
 }
 
-// The kernel shows a closed socket as root's, or not at all. The requests that it has sent must not run. Nor is it worth a warning,
-// since probes of the port look the same.
+// The kernel shows a closed socket as root's, or not at all. The requests that it has sent must not run. The server says
+// that it has dropped them.
 func TestPortIgnoresAClientThatHasGone(t *testing.T) {
 	for name, linger := range map[string]int{"closed": -1, "reset": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -121,7 +121,11 @@ func TestPortIgnoresAClientThatHasGone(t *testing.T) {
 			})
 			kit.Eq(t, "topics", len(kit.Must(r.engine.Admin().Topics(t.Context()))(t)), 0)
 			kit.Check(t, r.engine.Close())
-			kit.Eq(t, "warnings in "+r.log.String(), r.log.Count("WARN"), 0)
+			if name == "closed" { // a reset discards the request
+				kit.Contains(t, r.log.String(), "its requests are dropped")
+			} else {
+				kit.Eq(t, "warnings in "+r.log.String(), r.log.Count("WARN"), 0)
+			}
 		})
 	}
 }
