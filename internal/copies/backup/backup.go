@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"time"
 
 	"github.com/runnelmq/runnel/internal/kafka"
@@ -224,8 +225,12 @@ func (j *job) restrict(name string, p vfs.Privacy) {
 // staged copy.
 func (j *job) warnOfLockedOutGroup() {
 	parts := []string{j.dst.InStaging(datadir.FileRunnel), j.dst.InStaging(datadir.Meta), j.dst.InStaging(datadir.Topics)}
+	logs, _ := j.dst.FS.List(j.dst.InStaging(datadir.Topics)) // the backup fails by itself if it cannot read them
+	for _, log := range logs {
+		parts = append(parts, path.Join(j.dst.InStaging(datadir.Topics), log.Name))
+	}
 	if !j.isDirNew && vfs.LocksOutGroup(j.dst.FS, j.dst.Path, parts...) {
-		j.src.Logger.Warn("the directory's group cannot read the copy, which is as private as its source; to let it, give the source "+
-			"that group and its right to read, and set the directory's setgid bit", "dir", j.dst.Path, "source", j.src.Dir.Path)
+		j.src.Logger.Warn("the directory's group cannot read the copy, which is as private as its source; to let it, give all files of "+
+			"the source that group, make the directories of both setgid, and back up into an empty one", "dir", j.dst.Path, "source", j.src.Dir.Path)
 	}
 }
