@@ -56,7 +56,6 @@ type Scheduler struct {
 	drops   dropLog
 	zones   zoneWarning
 	probe   probe
-	grace   client.Grace
 	turns   bound.Turns // at full topics
 	closed  chan struct{}
 
@@ -238,10 +237,14 @@ func (s *Scheduler) List(ctx context.Context) iter.Seq2[Status, error] {
 }
 
 // Close waits for a write that is under way, ends Run, and releases the producer. The jobs stay stored. It is idempotent.
-// If ctx has already ended, it still waits for up to 5 s.
+// If ctx has already ended, it still waits for up to a second.
 func (s *Scheduler) Close(ctx context.Context) error {
-	ctx, done := s.grace.Extend(usercode.OrBackground(ctx))
-	defer done()
+	ctx = usercode.OrBackground(ctx)
+	if ctx.Err() != nil { // the client's producers may need their 5 s after this, and Docker allows 10
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(client.WithoutGrace(context.WithoutCancel(ctx)), time.Second)
+		defer cancel()
+	}
 	err := s.inTurn(ctx, func() error {
 		close(s.closed)
 		s.release(ctx)

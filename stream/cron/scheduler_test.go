@@ -679,7 +679,7 @@ func TestRetryOfAJob(t *testing.T) {
 func TestCloseWithAnEndedContext(t *testing.T) {
 	withRig(t, func(r *rig) {
 		s := r.open()
-		streamtest.SlowNextSync(r.t, r.eng, "", time.Second)
+		streamtest.SlowNextSync(r.t, r.eng, "", time.Second/2)
 		isSet := make(chan error)
 		go func() { isSet <- s.Set(r.t.Context(), nightly) }()
 		synctest.Wait()
