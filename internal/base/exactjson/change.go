@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"reflect"
 	"slices"
 	"sync"
@@ -104,7 +105,7 @@ func isPlain(t reflect.Type) bool {
 	return cached(&plainTypes, t, func(t reflect.Type) bool {
 		arePlain := true
 		visitTypes(t, func(t reflect.Type) (goesOn bool) {
-			if t == timeType || t == rawType || t == numberType {
+			if t == timeType || t == rawType || t == numberType || isLossless(t) {
 				return false
 			}
 			arePlain = arePlain && isPlainItself(t)
@@ -112,6 +113,11 @@ func isPlain(t reflect.Type) bool {
 		})
 		return arePlain
 	})
+}
+
+// isLossless reports whether a type is a common one whose methods are known to undo each other.
+func isLossless(t reflect.Type) bool {
+	return slices.Contains([]string{"net/netip.Addr", "uuid.UUID", "github.com/google/uuid.UUID"}, t.PkgPath()+"."+t.Name())
 }
 
 func isPlainItself(t reflect.Type) bool {
@@ -279,23 +285,46 @@ func (c *comparison) compareInterfaces(sent, got reflect.Value) error {
 }
 
 // compareOpaque compares values of a type that declares both directions. Only the type knows which of its forms are equal, such as 1.5 and
-// 1.50, and it may round on purpose. So this finds a decoder that sets nothing, and an exported field that the program's methods forget.
+// 1.50, and it may round on purpose. So this finds a decoder that sets nothing, and a field that the program's methods forget.
 func (c *comparison) compareOpaque(sent, got reflect.Value) error {
-	if isEmpty(got) && !isEmpty(sent) && !bytes.Equal(encodingOf(sent), encodingOf(got)) {
+	isWrittenOtherwise := sync.OnceValue(func() bool { return !bytes.Equal(encodingOf(sent), encodingOf(got)) })
+	if isEmpty(got) && !isEmpty(sent) && isWrittenOtherwise() {
 		return c.judge(false, sent, got, loosely)
 	}
 	if sent.Kind() != reflect.Struct || !isOwn(sent.Type()) {
 		return nil
 	}
 	for _, f := range partsOf(sent.Type()) {
-		if !f.isExported || !isEmpty(got.Field(f.index[0])) {
+		i := f.index[0]
+		if !isEmpty(got.Field(i)) || isEmpty(sent.Field(i)) {
 			continue
 		}
-		if err := c.compareField(f, sent, got, loosely); err != nil {
-			return err
+		// An unexported field that the marshaler leaves out may be a cache.
+		if isWrittenOtherwise() || (f.isExported && !isRounded(sent, i)) {
+			if err := c.compareField(f, sent, got, loosely); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+// isRounded reports whether an exported field that has come back as zero is a number that the marshaler does write if it is large.
+func isRounded(sent reflect.Value, field int) bool {
+	if !sent.CanInterface() {
+		return false
+	}
+	probe := reflect.New(sent.Type()).Elem()
+	probe.Set(sent)
+	switch number := probe.Field(field); {
+	case number.CanInt():
+		number.SetInt(math.MaxInt64 >> (65 - number.Type().Bits()))
+	case number.CanUint():
+		number.SetUint(math.MaxUint64 >> (66 - number.Type().Bits()))
+	case number.CanFloat():
+		number.SetFloat(1e9)
+	}
+	return !bytes.Equal(encodingOf(sent), encodingOf(probe))
 }
 
 func (c *comparison) compareStructs(sent, got reflect.Value, how strictness) error {

@@ -480,3 +480,29 @@ func TestModelHasTheNamesOfTheEncoder(t *testing.T) {
 		}
 	}
 }
+
+// inSeconds rounds its exported field, and its decoder drops the cents that its marshaler writes.
+type inSeconds struct {
+	Took  time.Duration
+	Name  string
+	cents int
+}
+
+func (s inSeconds) MarshalJSON() ([]byte, error) {
+	return json.Marshal([]any{int64(s.Took / time.Second), s.Name, s.cents})
+}
+
+func (s *inSeconds) UnmarshalJSON(data []byte) error {
+	err := json.Unmarshal(data, &[]any{&s.Took, &s.Name})
+	s.Took *= time.Second
+	return err
+}
+
+// A number that is rounded to zero passes like any other rounded one. A private field does not, if only the decoder drops it.
+func TestMarshalOfAPairOfMethods(t *testing.T) {
+	for _, took := range []time.Duration{400 * time.Millisecond, 1400 * time.Millisecond} {
+		kit.Must(Marshal(inSeconds{Took: took, Name: "a"}))(t)
+	}
+	_, err := Marshal(inSeconds{Name: "a", cents: 500})
+	kit.Says(t, err, ErrNotKept, "in cents of")
+}

@@ -30,8 +30,8 @@ func asksForRetry(err error) bool {
 	return ok
 }
 
-// hideEncodedData returns an error of encoding without the data that encoding/json quotes. An error of the application's own marshaler
-// keeps its text, like that of a handler.
+// hideEncodedData returns an error of encoding without the data that encoding/json quotes. The text of the application's own marshaler
+// stays, but is kept out of the log.
 func hideEncodedData(err error) error {
 	failed, ok := err.(*jsonv1.MarshalerError)
 	if !ok {
@@ -41,10 +41,15 @@ func hideEncodedData(err error) error {
 	if isSyntax || pointee(failed.Type) == numberType {
 		return &hiddenError{fmt.Sprintf("json: a %v does not give valid JSON", pointee(failed.Type)), err}
 	}
-	return err
+	if asksForRetry(err) {
+		return err
+	}
+	cause := kafka.PrivateError(usercode.SafeError(failed.Err))
+	return &hiddenError{fmt.Sprintf("json: the marshaler of %v fails: %v", pointee(failed.Type), cause), err}
 }
 
-// hideDecodedData returns an error of decoding data into pointer that says where the fault is, and quotes nothing.
+// hideDecodedData returns an error of decoding data into pointer that says where the fault is. It quotes nothing, except the text of
+// a type's own decoder, which is kept out of the log.
 func hideDecodedData(err error, data []byte, pointer any) error {
 	if err == nil {
 		return nil
@@ -73,7 +78,7 @@ func describeFailure(err error, data []byte, t reflect.Type) string {
 		}
 		return fmt.Sprintf("cannot unmarshal %s into %s", kind, describePlace(t, strings.Split(mismatch.Field, "."), mismatch.Type))
 	}
-	return fmt.Sprintf("the decoder of %s fails with a %T", findDecoder(err, data, t), err)
+	return fmt.Sprintf("the decoder of %s fails with a %T: %v", findDecoder(err, data, t), err, kafka.PrivateError(err))
 }
 
 // errorsOfV2 says where a method has failed, which encoding/json does not.
@@ -140,7 +145,7 @@ func Path(t reflect.Type, tokens []string) string {
 const maxIndirections = 4
 
 // fieldName matches what a program would call a field. Other names in an object are likely to be data, such as addresses and numbers.
-var fieldName = regexp.MustCompile(`^[\pL_$@][\pL_. -]*(\d{1,2}[\pL_. -]*)?$`)
+var fieldName = regexp.MustCompile(`^[\pL_$@][\pL_.-]*(\d{1,2}[\pL_.-]*)?$`)
 
 // quote returns the first few names for a message.
 func quote(names []string) string {
