@@ -29,6 +29,11 @@ func encodeArguments[A any](codec stream.Codec[A], args A) ([]byte, error) {
 // decode reads the arguments into args. lost is not nil if they lack a stored field.
 func (k *Kind[A]) decode(value []byte, args *A) (lost, err error) {
 	if !isJSON(k.Codec) {
+		defer func() {
+			if v := recover(); v != nil { // it is logged as the handler's panic
+				panic(kafka.Private(fmt.Sprint(v)))
+			}
+		}()
 		*args, err = k.Codec.Decode(value)
 		return nil, kafka.PrivateError(usercode.SafeError(err))
 	}

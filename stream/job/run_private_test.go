@@ -26,9 +26,17 @@ func (decimalCodec) Append(dst []byte, n int8) ([]byte, error) {
 }
 
 func (decimalCodec) Decode(src []byte) (int8, error) {
+	if src[0] == '!' {
+		panic(string(src))
+	}
 	n, err := strconv.ParseInt(string(src), 10, 8)
 	return int8(n), err
 }
+
+// unwritable quotes its value in the error of its marshaler.
+type unwritable struct{}
+
+func (unwritable) MarshalText() ([]byte, error) { return nil, errors.New("unknown " + card) }
 
 // fussy has fields whose decoders quote their input.
 type fussy struct {
@@ -73,9 +81,10 @@ func TestLogHasNoArguments(t *testing.T) {
 			enqueue(kit.Must(typed.Record(r.q, fussy{}))(r), value)
 		}
 		enqueue(kit.Must(coded.Record(r.q, 0, stream.JobID("coded")))(r), card)
+		enqueue(kit.Must(coded.Record(r.q, 0))(r), "!"+card)
 		r.start()
 		r.wantJob("coded", stream.JobDead, 1, card)
-		r.wantNoCardLogged("do not decode", "kind=coded")
+		r.wantNoCardLogged("do not decode", "kind=coded", "panicked")
 	})
 }
 
@@ -91,17 +100,18 @@ func TestLogHasNoValuesOfAWorkflow(t *testing.T) {
 		}
 	}
 	handlers := map[string]func(ctxType, *textJob) error{
-		"no JSON":  step(map[string]float64{card: math.NaN()}),
-		"not text": step(map[string]string{card: card + "\xff"}),
-		"lost":     step(map[string]hidden{card: {card, card}}),
-		"large":    step(strings.Repeat(card, 70_000)),
-		"result":   func(ctx ctxType, j *textJob) error { return j.Finish(ctx, map[string]hidden{card: {card, card}}) },
-		"progress": func(ctx ctxType, _ *textJob) error { return job.Progress(ctx, map[string]any{card: math.Inf(1)}) },
-		"signal":   func(ctx ctxType, _ *textJob) error { return errOf(job.Await[map[string]int8](ctx, "paid", day)) },
-		"array":    func(ctx ctxType, _ *textJob) error { return errOf(job.Await[map[string][2]int](ctx, "paid", day)) },
-		"message":  func(ctx ctxType, _ *textJob) error { return errOf(job.Receive[time.Time](ctx, "first", "inbox", day)) },
-		"unread":   func(ctx ctxType, _ *textJob) error { return job.Sleep(ctx, "nap", time.Minute) },
-		"long":     func(ctxType, *textJob) error { return errors.New(strings.Repeat("x", 1_300_000)) },
+		"no JSON":   step(map[string]float64{card: math.NaN()}),
+		"marshaler": step(unwritable{}),
+		"not text":  step(map[string]string{card: card + "\xff"}),
+		"lost":      step(map[string]hidden{card: {card, card}}),
+		"large":     step(strings.Repeat(card, 70_000)),
+		"result":    func(ctx ctxType, j *textJob) error { return j.Finish(ctx, map[string]hidden{card: {card, card}}) },
+		"progress":  func(ctx ctxType, _ *textJob) error { return job.Progress(ctx, map[string]any{card: math.Inf(1)}) },
+		"signal":    func(ctx ctxType, _ *textJob) error { return errOf(job.Await[map[string]int8](ctx, "paid", day)) },
+		"array":     func(ctx ctxType, _ *textJob) error { return errOf(job.Await[map[string][2]int](ctx, "paid", day)) },
+		"message":   func(ctx ctxType, _ *textJob) error { return errOf(job.Receive[time.Time](ctx, "first", "inbox", day)) },
+		"unread":    func(ctx ctxType, _ *textJob) error { return job.Sleep(ctx, "nap", time.Minute) },
+		"long":      func(ctxType, *textJob) error { return errors.New(strings.Repeat("x", 1_300_000)) },
 	}
 	withRig(t, job.Config{}, func(r *rig) {
 		ctx := r.Context()

@@ -2,6 +2,7 @@ package otel
 
 import (
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -159,7 +160,7 @@ func (c call) end(ctx context.Context, err error) {
 	}
 	if err != nil && c.span.IsRecording() {
 		c.span.SetAttributes(errorType(err))
-		c.span.SetStatus(codes.Error, text(err.Error()))
+		c.span.SetStatus(codes.Error, text(privatePart.ReplaceAllLiteralString(err.Error(), "⟦omitted⟧")))
 	}
 	c.span.End()
 }
@@ -181,3 +182,6 @@ func (c call) guard(ctx context.Context, userCode func()) {
 	userCode()
 	returned = true
 }
+
+// privatePart matches a part of an error that the engine has marked, since it may quote a key or a value. The text may have been cut.
+var privatePart = regexp.MustCompile(`⟦[^⟧]*⟧?`)

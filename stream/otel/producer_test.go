@@ -93,6 +93,9 @@ func TestFailedSends(t *testing.T) {
 				for _, text := range []string{last.Name(), last.Status().Description} {
 					kit.Eq(t, "fit for export", utf8.ValidString(text) && len(text) < 4096, true)
 				}
+
+				_ = produce(t.Context(), r.producer(), []stream.Record{{Topic: "a ⟦private⟧ b ⟦cut"}})
+				kit.Contains(t, r.recorder.Ended()[2].Status().Description, "a ⟦omitted⟧ b ⟦omitted⟧")
 			})
 		})
 	}

@@ -261,8 +261,7 @@ const errUnknownChange = inputError("the changes are run, cancel, pause and resu
 
 // loggedParameters are those of a change that hold no key or value. Any other may be from a search.
 var loggedParameters = []string{
-	"change", "queue", "state", "id", "kind", "topic", "partition", "offset", "error", "error-text", "job", "message", "signal", "undo",
-	"scheduler", "schedule",
+	"change", "queue", "state", "id", "kind", "topic", "partition", "offset", "job", "message", "signal", "undo", "scheduler", "schedule",
 }
 
 func (v *visit) logChange(jobs int, err error, more ...any) {
@@ -270,7 +269,7 @@ func (v *visit) logChange(jobs int, err error, more ...any) {
 	for name := range v.query {
 		switch value := v.query.Get(name); {
 		case value == "":
-		case name == "key":
+		case name == "key" || name == "error" || name == "error-text":
 			query.Set(name, "omitted")
 		case slices.Contains(loggedParameters, name):
 			query.Set(name, value)
