@@ -373,3 +373,9 @@ func (l *Log) removeOrphans() error {
 	l.mu.Unlock()
 	return nil
 }
+
+// HidesRecords reports whether the log starts inside a segment, which then still has the earlier records.
+func (l *Log) HidesRecords() (hides bool) {
+	l.segments.Load().each(func(s *segment) { hides = hides || s.base < l.start.Load() })
+	return hides
+}

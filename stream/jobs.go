@@ -233,7 +233,7 @@ func newJob(j *query.Job) Job {
 
 // JobFilter selects the jobs that match all its fields. A field with its zero value matches all.
 type JobFilter struct {
-	// States selects the jobs in any of these states. If it is empty, a finished job is selected only by its ID.
+	// States selects the jobs in any of these states. If it is empty, a finished job is selected only by its ID, or by Erase.
 	States    []JobState
 	ID        string
 	Key       []byte
@@ -244,8 +244,8 @@ type JobFilter struct {
 	// ErrorKind is Job.LastError with "*" in place of each word that is likely to differ from job to job: a word that contains "@", or
 	// that has four or more characters and contains a digit.
 	ErrorKind string
-	// All must be set to call Cancel, CancelTree, RunNow or Reschedule with an otherwise empty filter. That keeps an ID that is
-	// "" by mistake from changing every job.
+	// All must be set to call Cancel, CancelTree, RunNow, Reschedule or Erase with an otherwise empty filter. That keeps an ID that
+	// is "" by mistake from changing every job.
 	All bool
 	// Kind is the value of HeaderKind. The queue has to read the record of each job that the other fields select.
 	Kind string

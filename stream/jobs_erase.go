@@ -20,14 +20,15 @@ import (
 )
 
 // Erase removes the selected finished and dead jobs from the disk, with their records, results, errors, steps, timelines and messages. It
-// returns their number, even with an error. An id that is still blocked stays blocked, and so stays on the disk; see JobID.
+// returns their number, even with an error. A filter without States selects finished jobs too. An id that is still blocked stays
+// blocked, and so stays on the disk; see JobID.
 //
 // Erase spares open jobs, jobs with undos that have not run, and the children of a job that is not finished. Cancel those, and call it
-// again when their undos have run. A child is a job of its own, which the filter has to select too.
+// again when their undos have run. Children, undos and next jobs are jobs of their own, which the filter has to select too.
 //
 // If it has spared a job, or if bytes remain, it returns ErrNotErased, whose text names each place: a record that another group or queue
 // needs, a topic without DeleteFinished, a dead letter, or a file that was set aside. A queue on Kafka always returns that error, since no
-// client can rewrite its topics. Erase does not reach backups and the remote copy.
+// client can rewrite its topics. Erase does not reach backups, the remote copy and standbys.
 //
 // It compacts the queue's topics as Engine.Compact does, and rewrites the metadata store, for which the disk must have room. Jobs keep
 // running meanwhile. Do not call it inside a transaction. After any error, another call does the rest.
@@ -55,6 +56,7 @@ func (e *Engine) eraseJobs(ctx context.Context, q *queue.Queue, f *JobFilter, fi
 	x.note(erased.Open, "open job", "")
 	x.note(erased.Undoing, "job", " whose undos or descendants have not ended")
 	x.note(erased.Children, "job", " whose parent is not finished")
+	x.note(erased.Unknown, "finished job", " whose record is gone, so that only an ID can select it")
 	if e.b.IsCache() {
 		x.left = append(x.left, "on Kafka, the queue's topics and its state topic, until the brokers delete or compact those records, "+
 			"and the caches of its keepers")
@@ -141,6 +143,9 @@ func (x *jobErasure) eraseRecords(ctx context.Context, name string) error {
 		x.note(left, "record", place+", kept for "+strings.Join(slices.Sorted(maps.Keys(holders)), " and "))
 	default:
 		x.note(left, "record", place)
+	}
+	if !topic.DeletesFinished() && topic.HidesRecords() {
+		x.left = append(x.left, "perhaps the records that DeleteRecords has hidden"+place+", until their segment is removed")
 	}
 	for _, path := range topic.SetAside() {
 		x.left = append(x.left, "perhaps "+path)

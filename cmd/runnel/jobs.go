@@ -159,7 +159,8 @@ func queuesErase(a *app) *cobra.Command {
 It does not ask, and cannot be undone. It rewrites the queue's topics and the metadata store.
 It spares open jobs, jobs with undos that have not run, and the children of unfinished jobs,
 which --dry-run counts too. If anything remains, it fails and names each place.
-It does not reach backups and the remote copy.`,
+It does not reach backups, the remote copy and standbys.
+To list its finished jobs beforehand, add --state finished.`,
 		`runnel queues erase ./data --group mail --key customer-7`)
 }
 

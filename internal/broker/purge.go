@@ -22,3 +22,11 @@ func (b *Broker) PurgeStore(ctx context.Context) error {
 func (t *Topic) SetAside() []string {
 	return slices.DeleteFunc(t.filesSetAside(), func(name string) bool { return strings.HasSuffix(name, datadir.RemotePins) })
 }
+
+// HidesRecords reports whether a segment of the topic has records before its log's start. If in doubt, it reports true.
+func (t *Topic) HidesRecords() bool {
+	return slices.ContainsFunc(t.UsedPartitions(), func(p *Partition) bool {
+		f, err := p.Log()
+		return err != nil || f.l.HidesRecords()
+	})
+}

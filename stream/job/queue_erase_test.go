@@ -250,6 +250,11 @@ func TestEraseNamesWhatRemains(t *testing.T) {
 		r.erase(keyOf(ann), 1, "1 record in topic jobs, which lacks DeleteFinished")
 		r.erase(keyOf(bob), 0)
 		kit.Eq(r, "places", r.places(ann), []string{"topics"})
+
+		r.place(bob, "finish")
+		kit.Check(r, r.eng.Admin().DeleteRecords(r.Context(), map[stream.TopicPartition]int64{{Topic: "jobs"}: 2}))
+		r.erase(keyOf(bob), 0, "1 finished job whose record is gone", "DeleteRecords has hidden")
+		r.erase(stream.JobFilter{ID: "finish/" + bob}, 1, "DeleteRecords has hidden")
 	})
 }
 

@@ -20,6 +20,8 @@ type Erased struct {
 	Open     int64
 	Undoing  int64 // they are undos, or have undos or descendants that have not ended
 	Children int64 // their parents have their results, and may run them again
+	// Unknown counts the finished jobs that have lost their records, if the filter needs the record to tell.
+	Unknown int64
 }
 
 // erasure is one call of Erase.
@@ -50,7 +52,8 @@ func (o *Operator) Erase(ctx context.Context, f query.Filter) (Erased, error) {
 		return Erased{}, err
 	}
 	for _, step := range []func(context.Context) error{
-		o.queue.AwaitHistory, e.settle, e.selectJobs, e.selectEndings, e.dismissDead, e.forgetFinished, e.settle, e.checkpoint,
+		o.queue.AwaitHistory, e.settle, e.selectJobs, e.selectEndings, e.dismissDead, e.forgetFinished, e.countUnknown, e.settle,
+		e.checkpoint,
 	} {
 		if err := step(ctx); err != nil {
 			return e.Erased, err
@@ -258,6 +261,21 @@ func (e *erasure) sparesFinished(key ledger.Key) (bool, error) {
 		return false, cmp.Or(jobErr, notesErr, err)
 	}
 	return true, nil
+}
+
+func (e *erasure) countUnknown(ctx context.Context) error {
+	f := &e.filter
+	if (f.Key == nil && f.Kind == "") || !f.Wants(jobtable.Accepted) {
+		return nil
+	}
+	return e.walk(ctx, func(p *ledger.Partition, from int64) (int64, bool, error) {
+		runs, err := p.Table.HistoryRuns(from, 1)
+		if len(runs) == 0 || runs[0].Offset >= p.Bounds.Start || (f.Topic != "" && f.Topic != p.TP.Topic) {
+			return from, false, err
+		}
+		e.Unknown += min(runs[0].End, p.Bounds.Start) - runs[0].Offset
+		return runs[0].End, true, err
+	})
 }
 
 // checkpoint deletes the deltas, which have the notes and the ends of recent jobs.
