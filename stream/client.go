@@ -203,7 +203,8 @@ type Consumer interface {
 	SeekToTime(ctx context.Context, t time.Time, tps ...TopicPartition) error
 	// SeekToStart moves each partition to its log start. Without tps it moves all assigned partitions.
 	SeekToStart(tps ...TopicPartition) error
-	// SeekToEnd moves each partition to its log end. Without tps it moves all assigned partitions.
+	// SeekToEnd moves each partition to its log end. Without tps it moves all assigned partitions. With ReadCommitted, that end lies before
+	// all open transactions. As on Kafka, it may be inside one that has overlapped them, and has committed.
 	SeekToEnd(tps ...TopicPartition) error
 	// Position returns the offset of the next record that Poll will return from an assigned partition.
 	Position(tp TopicPartition) (int64, error)

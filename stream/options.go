@@ -267,8 +267,9 @@ type TopicConfig struct {
 	// than the traffic between two commits.
 	//
 	// A group without an offset in the partition counts from the end at which it joined, if another group has an offset there. Otherwise
-	// the records count from the position at which its members started. A Kafka client's fetches are matched to its group by the client id.
-	// After a restart of the engine, such a group counts as having just joined. An offset before the log start counts as none.
+	// the records count from the position at which its members started. A Kafka client's fetches are matched to its group by the client id,
+	// so give other readers another one. After a restart of the engine, such a group counts as having just joined. An offset before the
+	// log start counts as none.
 	//
 	// The bound is soft. Below it, a record or a call of ProduceAll of any size is accepted. A transaction is checked only at its first
 	// record in the topic. The bound deletes nothing: with DeleteFinished, a partition's files stay near three times the bound, or 1 MiB,

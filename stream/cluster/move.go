@@ -94,8 +94,7 @@ type MoveInfo struct {
 //     replace any that those groups had on the cluster in the moved topics. Transactional ids do not move.
 //   - segment.bytes is raised if it is below 1 MiB or below max.message.bytes.
 //   - Kafka has no DeleteFinished, so Move leaves that setting out, with a note. With FullQueues, a topic that has DeleteFinished
-//     and no retention.ms gets a substitute: the keepers delete a record once it is 7 days old and no queue or group needs it. The
-//     queues keep their jobs, but consumer groups lose those records.
+//     and no retention.ms gets a substitute: the keepers delete a record once it is 7 days old and no queue or group needs it.
 //   - A topic that is deleted from the engine during the move stays on the cluster.
 //   - A topic with a delete.retention.ms of 0 is refused while the engine compacts it.
 //   - If the cluster refuses old or future timestamps, the error names the settings to raise.

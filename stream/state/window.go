@@ -38,7 +38,8 @@ type Window[V any] struct {
 	Merge func(earlier, later V) V
 
 	// Grace is how long after its end a window still takes records; negative: none; 0: 5 s, or the lowest Grace that another window of
-	// the processor sets, if that is less. So the result is in time for each window to which the handler adds it.
+	// the processor sets, if that is less. So the result is in time for each window to which the handler adds it. Another processor that reads
+	// the results has to allow for it in its Input.MaxDelay.
 	Grace time.Duration
 	// Codec encodes the values; nil: JSON. See Values in the package's doc.
 	Codec stream.Codec[V]

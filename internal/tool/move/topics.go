@@ -157,7 +157,7 @@ func (r *run) prepare(ctx context.Context, snapshot Snapshot) ([]*topic, []*shar
 		t := &topic{Topic: source, config: config, limit: limit}
 		r.takeTuning(t)
 		if r.gainsRetention(t) {
-			r.notef("topic %s: with %s, the queues delete its records after 7 days; they keep their jobs, but consumer groups lose them",
+			r.notef("topic %s: with %s, the queues delete its records after 7 days, once the groups with offsets there have read them",
 				source.Name, broker.DeleteFinished)
 		} else if config.DeleteFinished {
 			r.notef("topic %s: Kafka has no %s, so only retention deletes finished records there",
