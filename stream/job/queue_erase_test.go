@@ -132,7 +132,8 @@ func keyOf(person string) stream.JobFilter { return stream.JobFilter{Key: []byte
 
 // places returns the top directories with files that have the text. The store's manifest may keep an id.
 func (r *erasing) places(text string) (dirs []string) {
-	for _, name := range engines.FilesWith(r, r.disk, "/data", text) {
+	image := r.disk.Cut(vfs.Cut{Keep: 1}) // pebble removes files in the background
+	for _, name := range engines.FilesWith(r, image, "/data", text) {
 		if !strings.HasPrefix(path.Base(name), "MANIFEST") {
 			dirs = append(dirs, strings.Split(name, "/")[2])
 		}

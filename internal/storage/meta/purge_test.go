@@ -21,6 +21,7 @@ const purged = "q7Zx1Kp9VbW3"
 
 // filesWithPurged leaves out the manifest, which may keep a key.
 func filesWithPurged(t *testing.T, sim *vfs.Sim) (names []string) {
+	sim = sim.Cut(vfs.Cut{Keep: 1}) // pebble removes files in the background
 	for _, info := range kit.Must(sim.List(dir))(t) {
 		f := kit.Must(sim.OpenRead(path.Join(dir, info.Name)))(t)
 		data := kit.Must(io.ReadAll(io.NewSectionReader(f, 0, f.Size())))(t)
