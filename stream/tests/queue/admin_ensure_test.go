@@ -12,7 +12,9 @@ import (
 func TestEnsureTopicKeepsDeleteFinishedSuspended(t *testing.T) {
 	withBoundedTopic(t, func(t *testing.T, r *queueRig) {
 		admin := r.client().Admin()
-		setting := func() string { return kit.Must(r.eng.Admin().Topics(r.ctx, "lines"))(t)[0].Config[broker.DeleteFinished] }
+		setting := func() string {
+			return kit.Must(r.eng.Admin().Topics(r.ctx, "lines"))(t)[0].Config[broker.DeleteFinished]
+		}
 		r.ok(r.eng.Admin().AlterTopic(r.ctx, "lines", map[string]string{broker.DeleteFinished: broker.Suspended}))
 		change := kit.Must(admin.EnsureTopic(r.ctx, "lines", stream.TopicConfig{DeleteFinished: true}))(t)
 		kit.Eq(t, "changed settings", len(change.Settings), 0)
