@@ -90,7 +90,9 @@ type (
 	behindPointer struct{ *user }
 	byValue       struct{ user }
 	namedHidden   struct {
+		//lint:ignore U1000 only JSON looks at it
 		money `json:"money"`
+		//lint:ignore U1000 only JSON looks at it
 		price // so that neither marshaler is promoted
 	}
 	besideReader struct {
